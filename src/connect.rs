@@ -143,7 +143,7 @@ fn shuffled(addresses: impl IntoIterator<Item = impl Into<String>>) -> Vec<Strin
 }
 
 fn options(cluster: &str) -> ClientOptions {
-    ClientOptions { cluster: ClusterName::of(cluster), ..ClientOptions::default() }
+    ClientOptions::default().with_cluster(ClusterName::of(cluster))
 }
 
 /// Creates an operator's handle without TLS. It shows and changes the members. `addresses` contains the addresses of some nodes.

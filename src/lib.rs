@@ -128,8 +128,6 @@ pub mod tables;
 pub mod topics;
 mod api;
 
-#[doc(hidden)]
-pub use api::short_paths::*;
 pub use api::{clients, operations, services, settings, shards, status, subscriptions};
 
 // What most services need. Any other name belongs into a module.

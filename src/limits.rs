@@ -33,11 +33,11 @@
 //! | time that a command or a query waits in the queue | client | [`TIMEOUT_MAX`] | the node refuses the command or the query |
 //! | replies and answers that the caller has not read | client | memory | instead of further replies, the caller gets "unknown" or "try again later" |
 //! | records and state for subscribers | client | memory | the node sends more slowly; it drops a subscriber that reads nothing for 30 s |
-//! | [replays](crate::guide::history) | all | [`ReplayLimits`](crate::ReplayLimits), and one at a time for each connection; [`TIMEOUT_MAX`] each | the question waits for 15 s, and then goes to another node, if its timeout allows; a larger state is refused |
+//! | [replays](crate::guide::history) | all | [`ReplayLimits`](crate::settings::ReplayLimits), and one at a time for each connection; [`TIMEOUT_MAX`] each | the question waits for 15 s, and then goes to another node, if its timeout allows; a larger state is refused |
 //! | a state as text | all | 16 MiB | the text is cut |
 //! | registered subscribers | client | [`SUBSCRIBERS_MAX`], with names of [`SUBSCRIBER_NAME_BYTES_MAX`] | new ones are refused |
 //! | a snapshot export | operator | memory, 2 MiB | the export is refused |
-//! | commands and bytes a second, state and sessions of a [name](crate::guide::groups) | client | [`GroupLimits`](crate::GroupLimits) | the leader refuses the command |
+//! | commands and bytes a second, state and sessions of a [name](crate::guide::groups) | client | [`GroupLimits`](crate::shards::GroupLimits) | the leader refuses the command |
 //! | sessions and idempotency keys | client | [`lovebird_core::session`] | new ones are refused |
 //!
 //! If there are too many new connections, the node groups them by IP address, and by whether they have sent a byte. It closes the oldest

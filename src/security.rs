@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | `lovebird://orders/node/3` | node 3 of the cluster `orders` | [`NodeBuilder::tls`](crate::NodeBuilder::tls) |
 //! | `lovebird://orders/client/shop` | the client `shop` | [`connect_tls`](crate::connect_tls) |
-//! | `lovebird://orders/operator/admin` | the operator `admin` | [`operate_tls`](crate::operate_tls), or the tool `lovebird` |
+//! | `lovebird://orders/operator/admin` | the operator `admin` | [`operate_tls`](crate::operations::operate_tls), or the tool `lovebird` |
 //!
 //! The command `lovebird certificates` creates such certificates. `docs/security.md` in the repository shows how to use your own CA, how
 //! to rotate certificates, and how to switch a running cluster to TLS.

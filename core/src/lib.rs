@@ -83,6 +83,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod setters;
 #[doc(hidden)]
 pub mod collections;
 pub mod service;

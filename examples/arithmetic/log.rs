@@ -16,6 +16,7 @@ use std::convert::Infallible;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures_util::stream::{self, Stream};
+use lovebird::Read;
 use lovebird::feeds::{self, Feed};
 use lovebird::serve::axum::Json;
 use lovebird::serve::axum::extract::rejection::QueryRejection;
@@ -24,7 +25,7 @@ use lovebird::serve::axum::http::{HeaderMap, StatusCode};
 use lovebird::serve::axum::response::sse::{self, KeepAlive, Sse};
 use lovebird::serve::axum::response::{IntoResponse, Response};
 use lovebird::serve::{App, Call, Failure};
-use lovebird::{Event, Logged, Read, SubscribeError, Subscription};
+use lovebird::subscriptions::{Event, Logged, SubscribeError, Subscription};
 use lovebird_webhook::Webhook;
 use serde::Deserialize;
 use serde_json::{Value, json};

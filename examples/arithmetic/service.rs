@@ -1,6 +1,7 @@
 //! The service: a table of variables, and the commands that change it. Replication needs no other code from you.
 use imbl::OrdMap;
-use lovebird::{Context, OwnedKeys, StateMachine, store};
+use lovebird::reshape::OwnedKeys;
+use lovebird::{Context, StateMachine, store};
 use serde::{Deserialize, Serialize};
 
 /// A command in the log, such as `x+=5`.

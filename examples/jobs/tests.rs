@@ -2,7 +2,8 @@
 
 #![allow(clippy::unwrap_used)]
 
-use lovebird::{Key, OnceKey, ProposeError};
+use lovebird::clients::Key;
+use lovebird::{OnceKey, ProposeError};
 
 use lovebird::testing::Cluster;
 

@@ -5,7 +5,8 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use lovebird::{Context, StateMachine, sometimes};
+use lovebird::services::sometimes;
+use lovebird::{Context, StateMachine};
 use lovebird_simulation::check::Retention;
 use lovebird_simulation::plan::Plan;
 use lovebird_simulation::run::{Outcome, Scenario};

@@ -7,4 +7,3 @@ pub mod operations;
 pub mod status;
 pub mod settings;
 pub mod services;
-pub(crate) mod short_paths;

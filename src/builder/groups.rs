@@ -56,7 +56,7 @@ impl<S: Service> NodeBuilder<S> {
     ///
     /// Call this once for each name; their state machines may have different types. The cluster creates the groups when all of its nodes
     /// run a program with this name. So a rolling restart can add a name. [`Node::groups`](crate::Node::groups) and
-    /// [`connect_groups`](crate::connect_groups) return clients.
+    /// [`connect_groups`](crate::shards::connect_groups) return clients.
     ///
     /// **Only a [reshape](crate::guide::growing) changes the number of groups**, to a multiple, and the cluster takes no commands
     /// meanwhile. A cluster has at most 4,096 groups. With a `count` of 0, the cluster creates no groups, but an operator can create

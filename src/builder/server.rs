@@ -7,8 +7,10 @@ use lovebird_core::ports::access::{Authorizer, default_rules};
 use lovebird_kafka::Offsets;
 
 use super::NodeBuilder;
+use crate::Tls;
 use crate::host::OptionalGroup;
-use crate::{Keep, NoService, Tls};
+use crate::services::NoService;
+use crate::settings::Keep;
 
 impl<S> NodeBuilder<S> {
     /// Lets a flag override the expiry of [`NodeBuilder::idempotency_keys`], if the program has called that.

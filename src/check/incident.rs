@@ -1,6 +1,6 @@
 //! What the simulator tells a workload that has asked for all incidents, and what it asks of it.
 
-use crate::Group;
+use crate::shards::Group;
 
 /// An event of a simulated run that changes what the logs or the sinks hold. See [`Workload::on_incident`](super::Workload::on_incident).
 #[derive(Clone, Debug)]

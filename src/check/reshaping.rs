@@ -10,7 +10,10 @@ use lovebird_core::service::encoding::Values;
 use lovebird_core::service::{Erased, Model};
 
 use super::engine::scratch;
-use crate::{Keyed, OwnedKeys, Service, Versions, group_of};
+use crate::reshape::OwnedKeys;
+use crate::shards::group_of;
+use crate::status::Versions;
+use crate::{Keyed, Service};
 
 /// The log time of the first command: the beginning of 2026.
 const BEGINNING: Duration = Duration::from_secs(1_767_225_600);

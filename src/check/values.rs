@@ -11,7 +11,8 @@ use lovebird_feeds::offline;
 use super::HasState;
 use super::engine::Types;
 use crate::jobs::{DiskJob, Job, JobStore};
-use crate::{Data, DiskStateMachine, Model, OnDisk, Service, StateMachine};
+use crate::services::Model;
+use crate::{Data, DiskStateMachine, OnDisk, Service, StateMachine};
 
 pub(super) fn types_of<S: Service>() -> Types {
     Types {

@@ -14,7 +14,9 @@ use lovebird_feeds::offline::decode_value;
 use super::HasState;
 use super::engine::{Logged, Look, time_of};
 use super::values::{decode_answer, decode_event, downcast, encode_query};
-use crate::{Data, Group, OwnedKeys};
+use crate::Data;
+use crate::reshape::OwnedKeys;
+use crate::shards::Group;
 
 /// One record of a group's log, with what it has caused.
 pub struct Record<'a, S> {

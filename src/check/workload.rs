@@ -15,7 +15,8 @@ use super::values::{downcast, encode_query, types_of, types_of_job, types_of_job
 use super::{Failure, Groups, HasState, Incident, Need, Rng, Sender, Step, Summary};
 use crate::feeds::{FIRST, Feed};
 use crate::jobs::{DiskJob, JobStore, JobVersion};
-use crate::{Context, DiskStateMachine, Group, Keyed, OnDisk, Service, StateMachine};
+use crate::shards::Group;
+use crate::{Context, DiskStateMachine, Keyed, OnDisk, Service, StateMachine};
 
 /// Finds a proposal's group among so many. `None` if a client would refuse the proposal.
 type Route<P> = fn(&P, u32, &mut Rng) -> Option<u32>;

@@ -8,8 +8,10 @@ use std::time::Duration;
 use lovebird_core::format::directory::{DIRECTORY_GROUP, Directory};
 use lovebird_core::ports::runtime;
 
+use crate::NodeId;
 use crate::host::AnyNode;
-use crate::{GroupsReport, Health, NodeId, Role, Standing, Status};
+use crate::operations::Standing;
+use crate::status::{GroupsReport, Health, Role, Status};
 
 /// Pause between two looks at the node's own state.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -21,7 +21,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::Failure;
-use crate::{Client, Data, Output, Outputs, Position, Service, SubscribeError};
+use crate::subscriptions::{Output, Outputs, Position, SubscribeError};
+use crate::{Client, Data, Service};
 
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 

@@ -11,7 +11,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::NotStarted;
-use crate::{GroupsError, ProposeError, QueryError, SubscribeError};
+use crate::shards::GroupsError;
+use crate::subscriptions::SubscribeError;
+use crate::{ProposeError, QueryError};
 
 /// A status, and a JSON object whose field `error` is a sentence. In a handler, `?` turns Lovebird's errors into this. Its
 /// statuses are those of [the built-in server](crate::guide::server). This needs the feature `axum` or `serve`.
@@ -118,6 +120,7 @@ impl From<ProposeError> for Failure {
                 .with("outcome", "settled"),
             ProposeError::ReplyGone { index } => failure.with("index", index).with("outcome", "settled"),
             ProposeError::Codec { index, .. } => failure.with("index", index),
+            _ => failure.with("outcome", "unknown"),
         }
     }
 }

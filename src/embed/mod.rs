@@ -17,7 +17,7 @@
 //!
 //! ```no_run
 //! # #[cfg(feature = "axum")]
-//! # async fn example(builder: lovebird::NodeBuilder<lovebird::NoService>, tls: lovebird::Tls, own_routes: axum::Router) -> Result<(), Box<dyn std::error::Error>> {
+//! # async fn example(builder: lovebird::NodeBuilder<lovebird::services::NoService>, tls: lovebird::Tls, own_routes: axum::Router) -> Result<(), Box<dyn std::error::Error>> {
 //! use lovebird::embed::{Metrics, Probes, SharedPort, stop_signal};
 //!
 //! let socket = tokio::net::TcpListener::bind("127.0.0.1:7001").await?;

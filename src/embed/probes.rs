@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 
 use super::NodeHandle;
 use super::handle::Start;
-use crate::{GroupsReport, Health, Member, ReplicaActivity, ReplicaStatus, Standing, Status};
+use crate::operations::Standing;
+use crate::status::{GroupsReport, Health, Member, ReplicaActivity, ReplicaStatus, Status};
 
 /// Routes that tell a load balancer or Kubernetes how a node is, for axum's `Router::merge`. They answer during the node's start,
 /// too, and do not check their callers. It needs the feature `probes`.

@@ -11,7 +11,8 @@ use serde::Serialize;
 
 use super::events::{self, Item, Log, Records};
 use super::{Failure, NodeHandle};
-use crate::{Client, Data, Output, Service};
+use crate::subscriptions::Output;
+use crate::{Client, Data, Service};
 
 /// A request to follow the log, as an argument of an axum handler. The response is a stream of server-sent events. This needs the
 /// feature `axum`.

@@ -37,7 +37,7 @@ use lovebird_core::service::outline::Outline;
 use lovebird_core::service::text::parse;
 use lovebird_core::service::{Erased, Service};
 
-use crate::{Directory, Group, GroupId};
+use crate::shards::{Directory, Group, GroupId};
 use arguments::Task;
 #[doc(hidden)]
 pub use commands::difference;
@@ -72,7 +72,8 @@ impl Subject {
 /// The debugger of a program with several services. `--group` chooses among them.
 ///
 /// ```no_run
-/// # use lovebird::{NoService, Service, history::Debugger};
+/// # use lovebird::services::NoService;
+/// # use lovebird::{Service, history::Debugger};
 /// # fn example<A: Service, B: Service>(orders: fn() -> A, stock: fn() -> B) {
 /// Debugger::new(NoService::default).groups("orders", move |_| orders()).groups("stock", move |_| stock()).command();
 /// # }

@@ -69,7 +69,7 @@ impl Origin {
     ) -> io::Result<(Origin, Subject)> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let connect = |nodes: Vec<String>| match &tls {
-            Some(tls) => crate::operate_tls(tls.clone(), nodes),
+            Some(tls) => crate::operations::operate_tls(tls.clone(), nodes),
             None => crate::operate(nodes),
         };
         let mut operator = connect(nodes.clone());

@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use super::files::{NEW, Paths, Snapshots, StoreFolder, Workspace, cannot};
 use super::plan::{Child, Plan};
 use super::unsynced::Unsynced;
-use crate::GroupId;
+use crate::shards::GroupId;
 
 /// So many stores are built at the same time, at most. Each takes the room of its parent, and of a child.
 const STORES_AT_ONCE: usize = 4;

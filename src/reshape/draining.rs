@@ -123,7 +123,7 @@ pub(super) fn check_at_rest(
     ends: &BTreeMap<u32, u64>,
 ) -> Result<(), String> {
     let Conversion { plan, old: files, .. } = conversion;
-    let named = ends.keys().filter(|group| **group > crate::directory::DIRECTORY_GROUP);
+    let named = ends.keys().filter(|group| **group > crate::shards::directory::DIRECTORY_GROUP);
     if !named.eq(drained.old.placements.keys()) || plan.old.names.keys().ne(drained.old.names.keys()) {
         return Err("the cluster's groups have changed during the reshape".to_owned());
     }

@@ -12,7 +12,7 @@ use lovebird_storage::disk::{DiskLock, ScratchFolder};
 use lovebird_storage::snapshot::inspect::open_snapshot;
 use lovebird_storage::{DataDirectory, Disk, ReadOnlyDisk};
 
-use crate::{Directory, GroupId};
+use crate::shards::{Directory, GroupId};
 
 const FOLDER: &str = "lovebird-reshape";
 

@@ -17,7 +17,11 @@ use lovebird_storage::Disk;
 
 use super::files::Snapshots;
 use super::unsynced::Unsynced;
-use crate::{Client, ClientOptions, Directory, GroupId, NoService, Operator, Status};
+use crate::clients::ClientOptions;
+use crate::services::NoService;
+use crate::shards::{Directory, GroupId};
+use crate::status::Status;
+use crate::{Client, Operator};
 
 /// So many groups are asked at the same time.
 const GROUPS_AT_ONCE: usize = 32;
@@ -174,7 +178,7 @@ impl OldCluster {
         Client::over_with(
             &*self.transport,
             self.addresses.clone(),
-            ClientOptions { group, ..ClientOptions::default() },
+            ClientOptions::default().with_group(group),
         )
     }
 

@@ -13,7 +13,8 @@ use lovebird_feeds::sources::SOURCES_NAME;
 use super::files::Snapshots;
 use crate::feeds::FIRST;
 use crate::host::Program;
-use crate::{Directory, Group, GroupId, OwnedKeys};
+use crate::reshape::OwnedKeys;
+use crate::shards::{Directory, Group, GroupId};
 
 /// Begins the names of the library's own groups.
 const LIBRARY_PREFIX: &str = "lovebird.";

@@ -12,7 +12,7 @@ use lovebird_storage::Disk;
 
 use super::files::{Snapshots, cannot, nearest_existing};
 use super::plan::Plan;
-use crate::GroupId;
+use crate::shards::GroupId;
 
 /// The first segment of the log, which an import reserves.
 const LOG_BYTES: u64 = 1 << 20;

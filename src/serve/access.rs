@@ -8,8 +8,7 @@ use lovebird_core::ports::access::{Authorizer, Rejection};
 
 use super::Failure;
 use super::origins::Origins;
-use crate::security::{Target, Tenants};
-use crate::{Action, Caller, CallerRole, Denied};
+use crate::security::{Action, Caller, CallerRole, Denied, Target, Tenants};
 
 #[derive(Clone)]
 pub(super) struct Access {

@@ -11,11 +11,11 @@ use tokio::sync::Semaphore;
 
 use super::call::AnyKey;
 use super::{Call, Failure};
+use crate::clients::Cause;
 use crate::embed::Probes;
-use crate::{
-    Answered, Cause, Client, Committed, Keyed, LazyGroups, NoService, Node, NodeId, OnceKey, ProposeError,
-    Service, group_of,
-};
+use crate::services::NoService;
+use crate::shards::{LazyGroups, group_of};
+use crate::{Answered, Client, Committed, Keyed, Node, NodeId, OnceKey, ProposeError, Service};
 
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
 

@@ -18,7 +18,8 @@ use serde_json::Value;
 
 use super::listener::Visitor;
 use super::{Failure, json};
-use crate::{Key, NAME_BYTES_MAX, OnceKey, Read};
+use crate::clients::{Key, NAME_BYTES_MAX};
+use crate::{OnceKey, Read};
 
 pub(super) const TIMEOUT_MS_DEFAULT: u64 = 5000;
 pub(super) const TIMEOUT_MS_MAX: u64 = crate::limits::TIMEOUT_MAX.as_millis() as u64;

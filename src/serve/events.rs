@@ -16,7 +16,9 @@ use serde_json::Value;
 use super::changes::Shown;
 use super::{App, Call, Failure};
 use crate::embed::events::{Item, Log, Records, finish, no_quorum, respond, starts};
-use crate::{Data, Health, Output, Service};
+use crate::status::Health;
+use crate::subscriptions::Output;
+use crate::{Data, Service};
 
 /// With more groups, an id would be too long for the headers that proxies allow.
 const GROUPS_MAX: u32 = 64;

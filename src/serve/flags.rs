@@ -11,10 +11,11 @@ use super::Outcome;
 use super::discovery::DnsFlags;
 use super::failed_records::FailedRecordFlags;
 use super::kafka::KafkaFlags;
-use crate::directory::GROUPS_MAX;
+use crate::clients::ClientOptions;
 use crate::security::Identities;
 use crate::settings::Config;
-use crate::{ClientOptions, NodeBuilder, NodeId, Service, Tls};
+use crate::shards::directory::GROUPS_MAX;
+use crate::{NodeBuilder, NodeId, Service, Tls};
 
 #[derive(Args)]
 pub(super) struct NodeFlags {
@@ -265,10 +266,8 @@ impl NodeFlags {
     }
 
     pub(super) fn apply<S: Service>(&self, builder: NodeBuilder<S>, tls: Option<Tls>) -> NodeBuilder<S> {
-        let client_options = ClientOptions {
-            key_expiry: Duration::from_millis(self.key_expiry_ms()),
-            ..ClientOptions::default()
-        };
+        let client_options =
+            ClientOptions::default().with_key_expiry(Duration::from_millis(self.key_expiry_ms()));
         let mut builder = builder
             .client_options(client_options)
             .cluster(&self.cluster)

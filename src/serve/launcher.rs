@@ -20,7 +20,8 @@ use super::Outcome;
 use super::flags::GroupFlags;
 use super::kafka::KafkaFlags;
 use super::signals::shutdown_signal;
-use crate::{Client, NoService};
+use crate::Client;
+use crate::services::NoService;
 
 /// The smallest cluster that survives the loss of a node.
 const NODES: u16 = 3;
@@ -244,7 +245,7 @@ fn remove_data(options: &Launcher) -> Outcome {
     for id in 1..=NODES {
         let directory = options.directory(id);
         if directory.try_exists()? {
-            crate::remove_data(&directory)
+            crate::operations::remove_data(&directory)
                 .map_err(|error| format!("--fresh cannot delete {}: {error}", directory.display()))?;
         }
     }
@@ -258,7 +259,9 @@ async fn wait_until_ready(options: &Launcher, groups: Option<&str>) {
     wait_for_read(crate::connect(options.cluster, &addresses)).await;
     // A hold on the versions delays new names, and an operator may have deleted one. The service itself runs without them.
     join_all(options.other_names.iter().map(async |name| {
-        if let Ok(groups) = crate::connect_groups::<NoService>(options.cluster, &addresses, name).await {
+        if let Ok(groups) =
+            crate::shards::connect_groups::<NoService>(options.cluster, &addresses, name).await
+        {
             for number in 0..groups.count() {
                 drop(groups.group(number).backlog(0, true).await);
             }
@@ -266,7 +269,7 @@ async fn wait_until_ready(options: &Launcher, groups: Option<&str>) {
     }))
     .await;
     while let Some(name) = groups {
-        match crate::connect_groups(options.cluster, &addresses, name).await {
+        match crate::shards::connect_groups(options.cluster, &addresses, name).await {
             Ok(groups) => {
                 for number in 0..groups.count() {
                     wait_for_read(groups.group(number)).await;

@@ -24,7 +24,8 @@ use tokio::time::{Instant, Sleep, sleep};
 use super::places::{Place, Places};
 use super::refusals::Refusals;
 use super::usage::Usage;
-use crate::{Caller, Tls};
+use crate::Tls;
+use crate::security::Caller;
 
 /// Maximum number of connections without a place. A further one closes the oldest whose caller is not known yet.
 const NEW_MAX: usize = 128;

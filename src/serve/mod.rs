@@ -2,7 +2,7 @@
 //! and shows how to add your own.
 //!
 //! ```no_run
-//! # use lovebird::NoService as Seats;
+//! # use lovebird::services::NoService as Seats;
 //! fn main() -> std::process::ExitCode {
 //!     lovebird::serve::main(Seats::default)
 //! }
@@ -67,8 +67,9 @@ use crate::feeds::Feed;
 use crate::history::Debugger;
 use crate::jobs::JobVersion;
 use crate::security::Tenants;
+use crate::shards::Group;
 use crate::topics::{Retention, Topic};
-use crate::{Data, Group, Keyed, Node, NodeBuilder, Service, StateMachine};
+use crate::{Data, Keyed, Node, NodeBuilder, Service, StateMachine};
 pub use app::App;
 use app::Routing;
 pub use batch::Imported;

@@ -21,7 +21,8 @@ use super::signals::{reload_on_hangup, shutdown_signal, survive_other_signals};
 use super::{App, Outcome, Server, batch, removal, routes};
 use crate::embed::{Metrics, Probes, RunError};
 use crate::feeds::FIRST;
-use crate::{NoService, NodeBuilder, Service, Tls};
+use crate::services::NoService;
+use crate::{NodeBuilder, Service, Tls};
 
 impl<S: Service> Server<S> {
     /// A builder with the service and its groups.

@@ -8,8 +8,9 @@ use lovebird_core::service::encoding::Values;
 use super::Cluster;
 use super::nodes::NodesChange;
 use super::untyped::StateReader;
+use crate::shards::Group;
 use crate::topics::{Retention, Topic};
-use crate::{Data, Group, GroupClient};
+use crate::{Data, GroupClient};
 
 impl<S: Service> Cluster<S> {
     /// Adds a service that is split into `count` groups, as [`NodeBuilder::groups`](crate::NodeBuilder::groups) does. Call this once for

@@ -7,8 +7,10 @@ use lovebird_core::node::groups::GroupDefinition;
 use super::nodes::NodesChange;
 use super::untyped::StateReader;
 use super::{CLIENT, Cluster, TIMEOUT};
+use crate::clients::ClientOptions;
 use crate::jobs::{Job, JobClient, JobVersion};
-use crate::{ClientOptions, GroupClient, LazyGroups, Service, StateMachine};
+use crate::shards::LazyGroups;
+use crate::{GroupClient, Service, StateMachine};
 
 impl<S: Service> Cluster<S> {
     /// Like [`NodeBuilder::job`](crate::NodeBuilder::job). Call it before [`Cluster::started`]. [`Cluster::feeds_delivered`] also waits for

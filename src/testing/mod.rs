@@ -188,7 +188,7 @@ impl<S: Service> Cluster<S> {
     /// Creates a client that can reach these nodes. `host` is the client's name in the in-memory network.
     #[doc(hidden)]
     pub fn client_at(&self, host: &str, ids: &[NodeId]) -> Client<S> {
-        self.client_with(host, ids, ClientOptions { timeout: TIMEOUT, ..ClientOptions::default() })
+        self.client_with(host, ids, ClientOptions::default().with_timeout(TIMEOUT))
     }
 
     #[doc(hidden)]

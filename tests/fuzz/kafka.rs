@@ -4,7 +4,9 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use lovebird::testing::Cluster;
-use lovebird::{Caller, NoService, Node};
+use lovebird::security::Caller;
+use lovebird::services::NoService;
+use lovebird::Node;
 use lovebird_kafka::{Offsets, Port, commands, events};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::{Builder, Runtime};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use lovebird::{
-    Change, FailedRecords, Health, Node, NodeState, NodeWatch, Primary, Read, Report, Service, Standing,
-};
+use lovebird::operations::{Change, Standing};
+use lovebird::status::{Health, NodeState, NodeWatch, Report};
+use lovebird::{FailedRecords, Node, Primary, Read, Service};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::runtime::unix_time;
 use lovebird_tests::in_memory::{

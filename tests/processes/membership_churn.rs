@@ -12,8 +12,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use lovebird::directory::Placement;
-use lovebird::{Arrangement, Change, Operator, OperatorError, Standing};
+use lovebird::Operator;
+use lovebird::operations::{Change, OperatorError, Standing};
+use lovebird::shards::Arrangement;
+use lovebird::shards::directory::Placement;
 use lovebird_tests::harness::soak::{Rng, setting};
 use lovebird_tests::harness::{Cluster, Freshness, Http, Layout, Load, Status, until};
 
@@ -274,7 +276,7 @@ impl Scenario {
             let has_members = |(group, placement): (&u32, &Placement)| {
                 let statuses = self.runtime.block_on(operator.for_group(*group).statuses());
                 let planned = placement.voting_nodes();
-                let agrees = |status: &lovebird::Status| {
+                let agrees = |status: &lovebird::status::Status| {
                     !status.is_joint() && BTreeSet::from_iter(status.voters()) == planned
                 };
                 let mut holders = statuses.iter().filter_map(|(_, status)| status.as_ref().ok());

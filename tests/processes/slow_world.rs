@@ -40,7 +40,8 @@ fn a_follower_gets_a_snapshot_over_a_narrow_link_at_the_first_attempt() {
 
 /// A command of 4,000 bytes that a snapshot cannot compress.
 fn long_command(seed: u32) -> String {
-    let letter = |at: u32| char::from(b'a' + lovebird::group_of(&(seed << 16 | at).to_le_bytes(), 26) as u8);
+    let letter =
+        |at: u32| char::from(b'a' + lovebird::shards::group_of(&(seed << 16 | at).to_le_bytes(), 26) as u8);
     (0..4000).map(letter).collect::<String>() + "+=1"
 }
 

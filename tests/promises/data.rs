@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lovebird::{Change, Client, GroupId, Operator, Primary, Read};
+use lovebird::operations::Change;
+use lovebird::shards::GroupId;
+use lovebird::{Client, Operator, Primary, Read};
 use lovebird_core::ports::transport::{HistoryReply, Question};
 use lovebird_storage::rescue::import;
 use lovebird_storage::{ReadOnlyDisk, RealDisk};

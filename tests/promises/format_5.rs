@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use lovebird::{Key, Node, OnceKey, Operator, ProposeError};
+use lovebird::clients::Key;
+use lovebird::{Node, OnceKey, Operator, ProposeError};
 use lovebird_tests::in_memory::LONG;
 use lovebird_tests::real_node::RealNode;
 

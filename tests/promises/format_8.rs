@@ -8,9 +8,11 @@ use std::process::Command;
 
 use lovebird::feeds::Source;
 use lovebird::jobs::{JobClient, JobOperator, JobVersion, Stage};
+use lovebird::services::NoService;
+use lovebird::subscriptions::Event;
 use lovebird::tables::{DiskTable, TableClient};
 use lovebird::topics::{Retention, Topic};
-use lovebird::{Client, Event, NoService, Node};
+use lovebird::{Client, Node};
 use lovebird_core::service::Service;
 use lovebird_tests::in_memory::LONG;
 use lovebird_tests::real_node::RealNode;

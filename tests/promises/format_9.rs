@@ -3,7 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
-use lovebird::{Client, FailedRecords, GroupId, KeyBudgets, Node, OnceKey, Operator, Read};
+use lovebird::operations::KeyBudgets;
+use lovebird::shards::GroupId;
+use lovebird::{Client, FailedRecords, Node, OnceKey, Operator, Read};
 use lovebird_tests::in_memory::{LONG, until};
 use lovebird_tests::real_node::{RealNode, save};
 

@@ -3,8 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use lovebird::clients::Key;
+use lovebird::security::Caller;
+use lovebird::services::NoService;
 use lovebird::topics::Topic;
-use lovebird::{Caller, Key, NoService, NodeBuilder, ProposeError};
+use lovebird::{NodeBuilder, ProposeError};
 use lovebird_kafka::{Offsets, Port, commands};
 use lovebird_tests::kafka::Consumer;
 use lovebird_tests::kafka::member::{ASSIGNMENT, ILLEGAL_GENERATION, assignment, commit, heartbeat, join};

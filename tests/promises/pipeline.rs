@@ -22,7 +22,8 @@ use lovebird::serve::axum::{Json, Router};
 use lovebird::serve::{App, Call, Failure, Server};
 use lovebird::tables::{Change, Table, TableClient, changes};
 use lovebird::topics::{Retention, Topic};
-use lovebird::{Context, Keyed, NoService, OnceKey, StateMachine};
+use lovebird::services::NoService;
+use lovebird::{Context, Keyed, OnceKey, StateMachine};
 use serde::{Deserialize, Serialize};
 
 type Prices = Table<String, u64>;

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use lovebird::Model;
+use lovebird::services::Model;
 use lovebird::sources::{Changes, Connector, SourceError};
 use lovebird_backup::{Folder, Until, find, timelines};
 use lovebird_core::format::identity::ClusterId;

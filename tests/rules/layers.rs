@@ -10,6 +10,7 @@ const CRATES: [(&str, &[&str]); 4] =
     [("core/src", CORE), ("feeds/src", FEEDS), ("src", FRONT), ("simulation/src", SIMULATION)];
 
 const CORE: &[&str] = &[
+    "setters",
     "planted",
     "collections",
     "format",
@@ -91,7 +92,9 @@ fn heights<'a>(floors: &[&'a str], root: &'a str) -> BTreeMap<&'a str, usize> {
         heights.extend(floor.split(' ').map(|module| (module, height)));
     }
     for export in root.split("pub use ").skip(1).filter_map(|rest| rest.split(';').next()) {
-        let Some(&height) = heights.get(first_names(export)[0]) else { continue };
+        // The modules of `api` only give public paths to the items of other crates and floors.
+        let module = first_names(export)[0];
+        let Some(&height) = heights.get(module).filter(|_| module != "api") else { continue };
         for name in first_names(export.rsplit("::").next().unwrap()) {
             heights.entry(name).or_insert(height);
         }

@@ -5,8 +5,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use lovebird::settings::Config;
+use lovebird::status::Stopped;
 pub use lovebird::testing::{Cluster, parts, quick};
-use lovebird::{Node, Operator, Service, Stopped};
+use lovebird::{Node, Operator, Service};
 // A service calls this to be slow. Unlike `std::thread::sleep`, it lets virtual time pass.
 pub use lovebird_core::ports::runtime::rest;
 use tokio::time::{Instant, Sleep};

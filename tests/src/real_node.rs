@@ -4,8 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use lovebird::operations::Export;
+use lovebird::services::Model;
 use lovebird::settings::Config;
-use lovebird::{Export, Model, Node, NodeBuilder, Operator, Service, operate};
+use lovebird::{Node, NodeBuilder, Operator, Service, operate};
 use lovebird_core::format::identity::ClusterId;
 use lovebird_core::ports::runtime::random_u64;
 use lovebird_storage::rescue::{Import, import_groups};

@@ -13,7 +13,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use lovebird::GroupId;
+use lovebird::shards::GroupId;
 use lovebird_backup::Backup;
 use lovebird_core::format::identity::ClusterId;
 use lovebird_storage::ReadOnlyDisk;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io;
 
-use lovebird::OperatorError;
+use lovebird::operations::OperatorError;
 use serde_json::{Value, json};
 
 /// The reason why a command failed.
@@ -38,8 +38,7 @@ impl Failure {
             Failure::Cluster { error: OperatorError::Refused(_), hint, .. } => {
                 json!({ "error": error, "kind": "refused", "look": hint })
             }
-            Failure::Cluster { error: OperatorError::Unavailable(_), hint, .. }
-            | Failure::Unavailable { hint, .. } => {
+            Failure::Cluster { hint, .. } | Failure::Unavailable { hint, .. } => {
                 json!({ "error": error, "kind": "unavailable", "look": hint })
             }
             Failure::Offline(_) => json!({ "error": error, "kind": "offline" }),

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use lovebird::{NodeId, Standing};
+use lovebird::NodeId;
+use lovebird::operations::Standing;
 
 /// Formats node ids: `node 1`, `nodes 1 and 2`, `nodes 1, 2 and 3`.
 pub(crate) fn nodes(ids: impl IntoIterator<Item = NodeId>) -> String {

@@ -7,7 +7,7 @@
 //!
 //! The linker collects the list of points, and the macro needs unsafe code for this. A crate that forbids unsafe code can use such a macro
 //! only if the macro comes from another crate. So this separate crate defines the macro. Use the macro under the name
-//! `lovebird::sometimes!`.
+//! `lovebird::services::sometimes!`.
 #![forbid(unsafe_code)]
 
 #[cfg(madsim)]

@@ -8,6 +8,7 @@ use crate::format::identity::{ClusterName, GroupId};
 
 /// Options of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ClientOptions {
     /// The cluster that the client wants to reach. Nodes of other clusters refuse the client. By default, the client accepts any cluster
     /// that it finds at the given addresses.
@@ -24,6 +25,8 @@ pub struct ClientOptions {
     /// remembered for as long.
     pub key_expiry: Duration,
 }
+
+crate::setters::setters!(ClientOptions { with_cluster(cluster: ClusterName), with_group(group: GroupId), with_timeout(timeout: Duration), with_session_expiry(session_expiry: Duration), with_key_expiry(key_expiry: Duration) });
 
 impl Default for ClientOptions {
     fn default() -> Self {

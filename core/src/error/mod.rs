@@ -44,6 +44,7 @@ pub enum Cause {
 
 /// A proposal failed, or its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum ProposeError {
     /// The command is certainly not in the log and never will be. It is safe to propose it again, but that helps only if the cause is
     /// temporary.
@@ -101,6 +102,7 @@ pub enum ProposeError {
 
 /// A query was not answered.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum QueryError {
     /// No replica answered in time with the freshness that the query asked for. It is safe to ask again.
     #[error("not answered: {reason}")]
@@ -151,6 +153,7 @@ fn not_kept(index: u64, first: u64, elsewhere: &[(NodeId, u64)]) -> String {
 
 /// A subscription has ended, or cannot deliver one of its records.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum SubscribeError {
     /// No reachable node holds the next record. Begin with the state instead: [`crate::client::subscription::Subscription::or_state`].
     ///
@@ -200,6 +203,7 @@ pub enum SubscribeError {
 
 /// The reason why a node has stopped. Acknowledged writes are safe. Remove the cause, then start the node again.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum Stopped {
     /// The node was shut down.
     #[error("the node was shut down")]
@@ -265,6 +269,7 @@ impl Stopped {
 
 /// A client could not find the groups of a name.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum GroupsError {
     /// The cluster has no such name.
     #[error("the cluster has no groups with the name {name:?}; its names are {known:?}")]
@@ -290,6 +295,7 @@ pub type StartErrorText = String;
 /// The reason why a node could not start. The text of the error says what to do. The `Debug` form contains the same text, because Rust
 /// prints the `Debug` form if `main` returns the error.
 #[derive(Error)]
+#[non_exhaustive]
 pub enum StartError {
     /// The configuration contradicts itself.
     #[error("{0}")]

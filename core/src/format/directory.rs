@@ -238,6 +238,7 @@ impl Name {
 /// The limits of one name. `None` stands for no limit. A leader refuses commands beyond a limit, so they never enter the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(alias("quota", "rate_limit"))]
+#[non_exhaustive]
 pub struct GroupLimits {
     /// Commands a second. A node that leads a third of the groups admits a third of this number. It saves up for at most a second.
     pub commands_per_second: Option<u64>,
@@ -249,6 +250,8 @@ pub struct GroupLimits {
     /// Open sessions in each group. A client has one session in each group to which it writes.
     pub sessions: Option<u64>,
 }
+
+crate::setters::setters!(GroupLimits { with_commands_per_second(commands_per_second: Option<u64>), with_bytes_per_second(bytes_per_second: Option<u64>), with_state_bytes(state_bytes: Option<u64>), with_sessions(sessions: Option<u64>) });
 
 /// New values for some of the [`GroupLimits`]. `None` keeps a limit, and `Some(None)` removes it.
 #[doc(hidden)]

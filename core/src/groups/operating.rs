@@ -222,21 +222,18 @@ impl Groups {
     async fn check_machines(&self, node: NodeId, address: &str) -> Result<(), Refusal> {
         let request = GroupsRequest { newer_than: u64::MAX, ..GroupsRequest::default() };
         let endpoint = self.transport.endpoint_of(node, address);
-        let machines =
-            match self.first().peers.patience().timeout(REPLY_TIMEOUT, endpoint.groups(request)).await {
-                Ok(Ok(report)) => report.machines,
-                // The first group would accept a node that answers other calls, without this check.
-                Ok(Err(error))
-                    if matches!(
-                        peers.patience().timeout(REPLY_TIMEOUT, endpoint.status(0)).await,
-                        Ok(Ok(_))
-                    ) =>
-                {
-                    return Err(Refusal::temporary(format!("node {node} has not named its groups: {error}")));
-                }
-                // The first group refuses a node that does not answer, and says why.
-                _ => return Ok(()),
-            };
+        let peers = &self.first().peers;
+        let machines = match peers.patience().timeout(REPLY_TIMEOUT, endpoint.groups(request)).await {
+            Ok(Ok(report)) => report.machines,
+            // The first group would accept a node that answers other calls, without this check.
+            Ok(Err(error))
+                if matches!(peers.patience().timeout(REPLY_TIMEOUT, endpoint.status(0)).await, Ok(Ok(_))) =>
+            {
+                return Err(Refusal::temporary(format!("node {node} has not named its groups: {error}")));
+            }
+            // The first group refuses a node that does not answer, and says why.
+            _ => return Ok(()),
+        };
         let directory = self.local.get();
         // Even if all names are deleted, a new node needs a replica of the directory. It gets one only with a definition.
         let mut needed = directory

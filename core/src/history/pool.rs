@@ -23,6 +23,7 @@ pub(crate) const WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// Limits on the replays of one node, for all its groups together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ReplayLimits {
     /// Number of replays that exist at the same time. By default 2. With 0, the node refuses all replays.
     pub count: usize,
@@ -31,6 +32,8 @@ pub struct ReplayLimits {
     /// copy, with which it goes back quickly.
     pub state_bytes: u64,
 }
+
+crate::setters::setters!(ReplayLimits { with_count(count: usize), with_state_bytes(state_bytes: u64) });
 
 impl Default for ReplayLimits {
     fn default() -> Self {

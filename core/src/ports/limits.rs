@@ -8,6 +8,7 @@ use crate::format::entry::BODY_BYTES_MAX;
 
 /// The limits that can be configured. All others are fixed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Limits {
     /// Maximum number of connections from clients. If the system lets the process open only a few files, the node accepts
     /// fewer connections. This limit does not include connections from other nodes, or from operators with a certificate.
@@ -18,6 +19,8 @@ pub struct Limits {
     /// This limit does not include bytes that the node has received but not read: up to 32 MiB for each connection.
     pub held_bytes: usize,
 }
+
+crate::setters::setters!(Limits { with_connections(connections: usize), with_held_bytes(held_bytes: usize) });
 
 impl Default for Limits {
     fn default() -> Self {

@@ -8,9 +8,11 @@ use lovebird::serve::axum::http::StatusCode;
 use lovebird::serve::axum::routing::{get, post, put};
 use lovebird::serve::axum::{Extension, Json, Router};
 use lovebird::serve::{App, Call, Failure};
+use lovebird::services::NoService;
+use lovebird::subscriptions::Event;
 use lovebird::tables::TableClient;
 use lovebird::topics::Topic;
-use lovebird::{Event, GroupClient, NoService, Read, Service};
+use lovebird::{GroupClient, Read, Service};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

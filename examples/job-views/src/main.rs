@@ -12,9 +12,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use lovebird::NoService;
 use lovebird::feeds::commands;
 use lovebird::serve::{CommandLine, Server, clap};
+use lovebird::services::NoService;
 use lovebird::topics::Retention;
 
 use counts::Hour;

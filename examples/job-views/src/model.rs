@@ -2,9 +2,10 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use lovebird::Keyed;
+use lovebird::clients::Key;
 use lovebird::tables::Table;
 use lovebird::topics::Topic;
-use lovebird::{Key, Keyed};
 use serde::{Deserialize, Serialize};
 
 pub type Views = Topic<View>;

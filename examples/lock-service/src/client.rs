@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use lovebird::{Client, Event, ProposeError, QueryError, Read, SubscribeError};
+use lovebird::subscriptions::{Event, SubscribeError};
+use lovebird::{Client, ProposeError, QueryError, Read};
 
 use crate::service::{Command, Locks, Refusal, Request};
 

@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use lovebird::{Client, ProposeError, QueryError, Read, SubscribeError, Subscription};
+use lovebird::subscriptions::{SubscribeError, Subscription};
+use lovebird::{Client, ProposeError, QueryError, Read};
 
 use crate::service::{Answer, Book, Command, Order, PAGE, Query, Refusal, Report, Side};
 

@@ -2,8 +2,9 @@
 
 use std::time::SystemTime;
 
+use lovebird::reshape::{MemorySnapshot, OwnedKeys};
 use lovebird::store::Result;
-use lovebird::{Context, DiskStateMachine, MemorySnapshot, OwnedKeys};
+use lovebird::{Context, DiskStateMachine};
 use lovebird_sqlite::rusqlite::OptionalExtension;
 use lovebird_sqlite::{SqliteStore, Transaction, View};
 

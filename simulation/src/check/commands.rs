@@ -151,7 +151,7 @@ impl State {
                     format!("the session of {name} was reported as expired too early")
                 });
             }
-            ProposeError::KeyTooOld | ProposeError::ReplyGone { .. } | ProposeError::Codec { .. } => {
+            _ => {
                 self.report(
                     Invariant::Once,
                     Vec::new(),

@@ -39,7 +39,7 @@ impl Checker {
         let outcome = match &result {
             Ok(_) => "done",
             Err(OperatorError::Refused(_)) => "refused",
-            Err(OperatorError::Unavailable(_)) => "unavailable",
+            Err(_) => "unavailable",
         };
         *state.stats.changes.entry(format!("{kind}: {outcome}")).or_default() += 1;
         let detail = format!("{change:?}: {result:?}");

@@ -140,9 +140,9 @@ impl<S: Subject> Shared<S> {
         let may_expire = client_plan.may_expire || plan.has_clock_jump();
         let transport = network.transport(&address(id));
         let timeout = Duration::from_millis(client_plan.timeout_ms);
-        let options = ClientOptions { timeout, group: client_plan.group, ..ClientOptions::default() };
+        let options = ClientOptions::default().with_timeout(timeout).with_group(client_plan.group);
         let options = match client_plan.may_expire {
-            true => ClientOptions { session_expiry: SHORT_EXPIRY, ..options },
+            true => options.with_session_expiry(SHORT_EXPIRY),
             false => options,
         };
         // The two handles begin with different nodes.

@@ -67,11 +67,8 @@ impl Subscribers {
             checker.on_subscribe(id);
             let node = Handle::current().create_node().name(address(id)).build();
             tasks.push(node.spawn(async move {
-                let handles = Handles {
-                    transport,
-                    nodes,
-                    options: ClientOptions { group, ..ClientOptions::default() },
-                };
+                let handles =
+                    Handles { transport, nodes, options: ClientOptions::default().with_group(group) };
                 let Some((_groups, client)) = handles.connect(0, &checker, &AtomicBool::new(false)).await
                 else {
                     return;

@@ -211,7 +211,7 @@ impl Cluster {
         group: GroupId,
         nodes: impl IntoIterator<Item = u64>,
     ) -> Client<NoService> {
-        let options = ClientOptions { group, ..ClientOptions::default() };
+        let options = ClientOptions::default().with_group(group);
         Client::over_with(&self.env.world.transport(from), nodes.into_iter().map(address), options)
     }
 

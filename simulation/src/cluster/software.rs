@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use lovebird::GroupId;
 use lovebird::host::Program;
+use lovebird::shards::GroupId;
 
 use crate::service::{Build, Builds};
 

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use lovebird::{Context, DiskStateMachine, Encoding, MemorySnapshot, StateMachine};
+use lovebird::reshape::MemorySnapshot;
+use lovebird::{Context, DiskStateMachine, Encoding, StateMachine};
 use lovebird_core::service::on_disk::Result;
 use lovebird_core::service::primary_backup::PrimaryBackup;
 

@@ -6,8 +6,11 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use lovebird::check::Need;
+use lovebird::clients::Cause;
 use lovebird::host::Program;
-use lovebird::{Cause, GroupId, Model, NodeId, ProposeError, Read};
+use lovebird::services::Model;
+use lovebird::shards::GroupId;
+use lovebird::{NodeId, ProposeError, Read};
 use lovebird_core::ports::runtime;
 
 use super::instants::Instants;

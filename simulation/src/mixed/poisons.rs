@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, Weak};
 
-use lovebird::{GroupId, NodeId};
+use lovebird::NodeId;
+use lovebird::shards::GroupId;
 
 use crate::cluster::Cluster;
 use crate::lock;

@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use lovebird::{GroupId, NodeId};
+use lovebird::NodeId;
+use lovebird::shards::GroupId;
 
 use super::clients::Clients;
 use crate::mixed::check::recovery::{PROBE, TIMEOUT};

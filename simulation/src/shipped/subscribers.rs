@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lovebird::{Client, Event, Output};
+use lovebird::Client;
+use lovebird::subscriptions::{Event, Output};
 use lovebird_core::error::SubscribeError;
 use lovebird_core::format::reply::{Reply, replies};
 use lovebird_core::ports::runtime;

@@ -20,7 +20,9 @@ use super::invariants::Invariant;
 use super::panics::catch;
 use super::{Finding, Kind, LeaderTask};
 use crate::check::{Need, Rng};
-use crate::{Group, Model, OwnedKeys};
+use crate::reshape::OwnedKeys;
+use crate::services::Model;
+use crate::shards::Group;
 
 /// A sender remembers this many of its commands.
 const EXCHANGES_MAX: usize = 64;

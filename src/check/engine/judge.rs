@@ -20,7 +20,8 @@ use super::panics::catch;
 use super::replica::Replica;
 use super::timers::{DueWakes, different_timers};
 use super::{Disturbance, Family, Finding, Kind, Logged, Look, states};
-use crate::{Group, Versions};
+use crate::shards::Group;
+use crate::status::Versions;
 
 /// Something that happens to the replicas of a group.
 #[derive(Clone, Debug)]

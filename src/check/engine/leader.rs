@@ -6,7 +6,7 @@ use lovebird_core::service::detached::Place;
 use super::family::decoded;
 use super::panics::catch;
 use super::{Action, Finding, Judge, Kind, Types, label};
-use crate::Model;
+use crate::services::Model;
 
 /// The release that a leader runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,7 +11,9 @@ use super::family::decoded;
 use super::folders::scratch;
 use super::panics::catch;
 use super::{Family, Finding, Kind, Logged, Look, label};
-use crate::{Group, OwnedKeys, Versions};
+use crate::reshape::OwnedKeys;
+use crate::shards::Group;
+use crate::status::Versions;
 
 pub(super) struct Replica {
     pub(super) family: Arc<Family>,

@@ -9,9 +9,9 @@ use super::panics::catch;
 use super::replica::Replica;
 use super::timers::different_timers;
 use super::{Definition, Family, Finding, Judge, Kind, Knowledge, Logged, Release, Types, label, states};
-use crate::OwnedKeys;
 use crate::check::Rng;
 use crate::check::reshaping::ROUNDING_MAX;
+use crate::reshape::OwnedKeys;
 
 /// The number of queries that compare a state before and after its move to disk.
 const QUERIES: u64 = 32;

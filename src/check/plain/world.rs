@@ -14,11 +14,11 @@ use super::links::Links;
 use super::script::{Move, Script};
 use super::story::{Line, Origin};
 use super::time;
-use crate::Versions;
 use crate::check::Rng;
 use crate::check::engine::{
     Action, Build, Definition, Disturbance, Exchange, Family, Finding, Judge, Knowledge,
 };
+use crate::status::Versions;
 
 /// A store's image takes long to copy, and only a state outside the store can get lost in it.
 const DISTURBANCES_PER_IMAGE: u64 = 4;

@@ -13,7 +13,7 @@ use lovebird_core::history::rehearsal::{RecordDigest, StateDigest};
 use lovebird_storage::disk::{DiskFile, read_exact_at};
 use lovebird_storage::{Disk, ReadOnlyDisk, RealDisk};
 
-use crate::GroupId;
+use crate::shards::GroupId;
 
 /// The first line of the file. Its number changes if the layout or any digest does.
 const TITLE: &[u8] = b"lovebird digests 1\n";

@@ -13,8 +13,8 @@ use lovebird_storage::{Disk, ReadOnlyDisk};
 
 use super::report::{Migration, records};
 use super::{Digests, Run, Stop};
-use crate::GroupId;
 use crate::history::commands::{difference, record_lines};
+use crate::shards::GroupId;
 
 /// The most lines that a finding shows of the difference between two states, and the most characters of each.
 const DIFFERENCE_LINES_MAX: usize = 40;

@@ -31,7 +31,7 @@ use lovebird_storage::disk::ScratchFolder;
 use lovebird_storage::rescue::BackupPast;
 
 use super::Debugger;
-use crate::{Directory, Group, GroupId};
+use crate::shards::{Directory, Group, GroupId};
 use digests::{DigestReader, DigestWriter};
 use group::{Budget, GroupRun};
 use report::{Report, Verdict};

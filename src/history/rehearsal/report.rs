@@ -8,7 +8,7 @@ use lovebird_core::ports::runtime::Instant;
 
 use super::Digests;
 use super::digests::{DigestReader, DigestWriter};
-use crate::GroupId;
+use crate::shards::GroupId;
 
 /// A terminal shows the progress at this interval. A log gets one line for each [`LOGGED_EVERY`] of them.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);

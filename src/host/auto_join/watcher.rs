@@ -11,7 +11,7 @@ use super::survey::{Answer, Survey, standings};
 use super::{PAUSE, former_disk};
 use crate::Operator;
 use crate::host::contacts::agree;
-use crate::host::{AutoJoin, AnyNode, Host};
+use crate::host::{AnyNode, AutoJoin, Host};
 
 struct Watcher {
     host: Host,

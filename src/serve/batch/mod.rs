@@ -15,7 +15,8 @@ use futures_util::future::join_all;
 use lovebird_core::client::{BatchKey, BatchSession};
 
 use super::{App, Call, Failure};
-use crate::{Cause, Client, Committed, ProposeError, Service};
+use crate::clients::Cause;
+use crate::{Client, Committed, ProposeError, Service};
 use answer::Answer;
 pub use import::Imported;
 pub(super) use items::ITEMS_MAX;

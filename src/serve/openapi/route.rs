@@ -10,7 +10,7 @@ use lovebird_core::ports::access::Rejection;
 use serde_json::{Value, json};
 
 use super::document::drop_unused_components;
-use crate::Caller;
+use crate::security::Caller;
 use crate::serve::Failure;
 use crate::serve::access::Access;
 

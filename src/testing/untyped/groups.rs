@@ -9,9 +9,12 @@ use lovebird_core::node::groups::GroupDefinition;
 use lovebird_core::ports::runtime;
 
 use super::{POLL_INTERVAL, StateReader, UntypedCluster};
+use crate::GroupClient;
+use crate::clients::ClientOptions;
+use crate::services::NoService;
+use crate::status::{ReplicaStatus, Role};
 use crate::testing::{CLIENT, TIMEOUT};
 use crate::topics::Retention;
-use crate::{ClientOptions, GroupClient, NoService, ReplicaStatus, Role};
 
 impl UntypedCluster {
     pub(crate) fn define_groups(&mut self, added: GroupDefinition, reader: StateReader) {
@@ -44,7 +47,7 @@ impl UntypedCluster {
         Box::pin(async move {
             // One address is enough, because the client learns the others from the directory.
             let known = self.nodes.keys().next().map(|id| self.address(*id));
-            let options = ClientOptions { timeout: TIMEOUT, ..ClientOptions::default() };
+            let options = ClientOptions::default().with_timeout(TIMEOUT);
             let client =
                 GroupClient::connect(Arc::new(self.network.transport(CLIENT)), known, name, options).await;
             client.unwrap_or_else(|error| panic!("there is no client for {name}: {error}"))

@@ -108,7 +108,7 @@ fn a_table_without_values_needs_no_body() {
 #[should_panic(expected = "the routes at /services/spare have another type")]
 fn there_is_no_document_with_the_wrong_service() {
     server(Wallet::default)
-        .other_groups("spare", 1, |_| lovebird::NoService::default())
+        .other_groups("spare", 1, |_| lovebird::services::NoService::default())
         .described_service_routes::<Wallet, Payment>("spare")
         .openapi_document();
 }

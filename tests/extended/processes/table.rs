@@ -1,6 +1,6 @@
 //! A table with two groups, as JSON over HTTP.
 
-use lovebird::group_of;
+use lovebird::shards::group_of;
 use lovebird_tests::harness::Cluster;
 use serde_json::{Value, json};
 

@@ -1,8 +1,8 @@
 //! A server whose routes write many lines: `GET /log`, `/stdout`, `/stderr` and `/panic`.
 
-use lovebird::NoService;
 use lovebird::serve::Server;
 use lovebird::serve::axum::{Router, extract::Path, routing::get};
+use lovebird::services::NoService;
 
 async fn write(Path(way): Path<String>) -> &'static str {
     let line = "noise ".repeat(100);

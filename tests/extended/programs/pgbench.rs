@@ -14,11 +14,12 @@ use std::process::ExitCode;
 
 use lovebird::jobs::{DiskJob, DiskJoin, JobVersion};
 use lovebird::serve::{CommandLine, Server, clap};
+use lovebird::services::NoService;
 use lovebird::sources::RowChange;
 use lovebird::store::Result;
 use lovebird::tables::{Change, DiskTable, Table, TableKey, changes};
 use lovebird::topics::Retention;
-use lovebird::{Context, DiskStateMachine, Keyed, NoService};
+use lovebird::{Context, DiskStateMachine, Keyed};
 use lovebird_postgres::{Mirror, mirror, rows, rows_with_memory};
 use lovebird_redb::{RedbStore, Transaction, View};
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::BytesMut;
-use lovebird::Model;
+use lovebird::services::Model;
 use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::format::entry::{Entry, EntryId, EntryKind};
 use lovebird_core::format::identity::{ClusterId, ClusterName, RaftId};

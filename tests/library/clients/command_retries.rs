@@ -8,7 +8,8 @@ use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
-use lovebird::{Attempt, Client, ClientOptions, Key, ProposeError};
+use lovebird::clients::{Attempt, ClientOptions, Key};
+use lovebird::{Client, ProposeError};
 use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::format::record::{Record, records};
 use lovebird_core::format::reply::push_reply;
@@ -86,7 +87,7 @@ impl FakeHandler for Node {
 
 fn client() -> (Client<Sum>, UnboundedReceiver<Stream>) {
     let (streams, at_test) = unbounded_channel();
-    let options = ClientOptions { timeout: Duration::from_secs(30), ..ClientOptions::default() };
+    let options = ClientOptions::default().with_timeout(Duration::from_secs(30));
     (Client::over_with(&Node(streams), ["the node".to_owned()], options), at_test)
 }
 
@@ -344,7 +345,7 @@ async fn a_caller_fails_at_once_if_the_cluster_has_no_room_for_a_session() {
 
 #[tokio::test(start_paused = true)]
 async fn the_code_of_a_refusal_decides_whether_its_cause_is_temporary() {
-    use lovebird::Cause;
+    use lovebird::clients::Cause;
     use refusal::Code;
 
     let limit = "seats has reached its limit of 5 commands a second";

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use lovebird::{Change, Client, ClientOptions, Event, Standing};
+use lovebird::Client;
+use lovebird::clients::ClientOptions;
+use lovebird::operations::{Change, Standing};
+use lovebird::subscriptions::Event;
 use lovebird_tests::in_memory::{Cluster, LONG, Sum, operator, steady, three_nodes, until};
 
 fn client_of_node_1(cluster: &Cluster<Sum>) -> Client<Sum> {

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use lovebird::clients::Key;
+use lovebird::operations::Change;
 use lovebird::security::Denied;
-use lovebird::{Change, Client, Key, ProposeError, Read};
+use lovebird::{Client, ProposeError, Read};
 use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, ServiceCall, Sizes, Sum, operator, quick};
 
 /// Returns whether an error is retryable, its HTTP status, and its gRPC code.

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use lovebird::{Change, KeyBudgets, OnceKey, OperatorError, Primary, Service};
+use lovebird::operations::{Change, KeyBudgets, OperatorError};
+use lovebird::{OnceKey, Primary, Service};
 use lovebird_tests::in_memory::{ALL, Cluster, HookedSum, Sum, operator, restart_all, steady, three_nodes};
 
 fn wish() -> KeyBudgets {

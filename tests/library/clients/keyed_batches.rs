@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use lovebird::{Cause, Client, Primary, ProposeError, Read, Service};
+use lovebird::clients::Cause;
+use lovebird::{Client, Primary, ProposeError, Read, Service};
 use lovebird_core::client::BatchKey;
 use lovebird_tests::in_memory::{
     ALL, Cluster, HookedSum, ServiceCall, Sum, operator, restart_all, steady, three_nodes, until,

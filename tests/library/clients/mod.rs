@@ -20,7 +20,7 @@ mod refusals;
 mod read_rounds;
 
 /// A program can run an operator's calls in a task.
-const _: fn(&lovebird::Operator, lovebird::Arrangement) = |operator, arrangement| {
+const _: fn(&lovebird::Operator, lovebird::shards::Arrangement) = |operator, arrangement| {
     fn is_send(_: impl Send) {}
     is_send((operator.statuses(), operator.reports(), operator.groups(), operator.directory()));
     is_send((operator.key_usage(), operator.raise_key_budgets(Default::default())));

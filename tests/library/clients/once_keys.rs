@@ -2,7 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
-use lovebird::{Client, Key, OnceKey, Primary, ProposeError, Service};
+use lovebird::clients::Key;
+use lovebird::{Client, OnceKey, Primary, ProposeError, Service};
 use lovebird_tests::in_memory::{ALL, Cluster, HookedSum, Sum, operator, restart_all, steady, three_nodes};
 
 const HOUR: Duration = Duration::from_secs(3600);

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use lovebird::clients::{Cause, ClientOptions, TransportError};
+use lovebird::operations::OperatorError;
 use lovebird::security::{Action, Caller, CallerRole, Denied, default_rules};
-use lovebird::{
-    Cause, Client, ClientOptions, NodeBuilder, OperatorError, ProposeError, Read, SubscribeError,
-    TransportError,
-};
+use lovebird::subscriptions::SubscribeError;
+use lovebird::{Client, NodeBuilder, ProposeError, Read};
 use lovebird_core::ports::access::Authorizer;
 use lovebird_core::ports::transport::{Hello, Transport};
 use lovebird_tests::harness::ports;

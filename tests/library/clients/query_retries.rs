@@ -9,7 +9,8 @@ use bytes::BytesMut;
 use futures_util::future::{join_all, join3};
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
-use lovebird::{Answered, Cause, Client, ClientOptions, QueryError, Read};
+use lovebird::clients::{Cause, ClientOptions};
+use lovebird::{Answered, Client, QueryError, Read};
 use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::format::query_batch::take_query;
 use lovebird_core::format::reply::push_reply;
@@ -84,7 +85,7 @@ impl FakeHandler for Node {
 
 fn client(nodes: &[&str]) -> (Client<Sizes>, UnboundedReceiver<Stream>) {
     let (streams, at_test) = unbounded_channel();
-    let options = ClientOptions { timeout: Duration::from_secs(30), ..ClientOptions::default() };
+    let options = ClientOptions::default().with_timeout(Duration::from_secs(30));
     (Client::over_with(&Nodes(streams), nodes.iter().map(|node| (*node).to_owned()), options), at_test)
 }
 

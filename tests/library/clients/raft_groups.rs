@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use lovebird::{Event, Node, Read};
+use lovebird::subscriptions::Event;
+use lovebird::{Node, Read};
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::node::Parts;
 use lovebird_storage::{Log, LogOptions, MemoryDisk, SnapshotDirectory, SnapshotOptions};

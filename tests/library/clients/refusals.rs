@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use lovebird::{ClientOptions, Limits, NodeBuilder, connect};
+use lovebird::clients::ClientOptions;
+use lovebird::limits::Limits;
+use lovebird::{NodeBuilder, connect};
 
 use lovebird_tests::harness::ports::free_address;
 use lovebird_tests::in_memory::{Cluster, LONG, Sizes, quick};
@@ -36,7 +38,7 @@ async fn many_invalid_commands_are_refused_in_one_round() {
 #[tokio::test(start_paused = true)]
 async fn an_invalid_session_expiry_is_named_in_the_error() {
     let cluster = Cluster::start(1, Sizes::default).await;
-    let options = ClientOptions { session_expiry: Duration::MAX, timeout: LONG, ..ClientOptions::default() };
+    let options = ClientOptions::default().with_session_expiry(Duration::MAX).with_timeout(LONG);
     let error = cluster.client_with("client", &[1], options).propose(Sizes::command(0)).await.unwrap_err();
     assert!(error.to_string().contains("expiry"), "{error}");
 }
@@ -47,7 +49,7 @@ async fn messages_above_the_memory_of_a_connection_do_not_block_their_client() {
     let (address, directory) = (free_address(), tempfile::tempdir().unwrap());
     let builder =
         NodeBuilder::new(Sizes::default).cluster("sizes").id(1).member(1, &address).listen(&address);
-    let builder = builder.limits(Limits { held_bytes: 8 << 20, ..Limits::default() });
+    let builder = builder.limits(Limits::default().with_held_bytes(8 << 20));
     let node = builder.clone().data_dir(directory.path()).start().await.unwrap();
     let client = connect::<Sizes>("sizes", [address]).with_timeout(LONG);
 
@@ -107,7 +109,10 @@ async fn the_words_of_a_service_do_not_make_a_refusal_temporary() {
     assert!(error.to_string().contains("the card has reached its limit"), "{error}");
     assert!(!error.to_string().contains("[refusal:"), "{error}");
     assert!(
-        matches!(error, lovebird::ProposeError::NotCommitted { cause: lovebird::Cause::Refused, .. }),
+        matches!(
+            error,
+            lovebird::ProposeError::NotCommitted { cause: lovebird::clients::Cause::Refused, .. }
+        ),
         "{error:?}"
     );
 }

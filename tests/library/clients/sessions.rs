@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use futures_util::{StreamExt, stream};
+use lovebird::clients::{ClientOptions, KEYS_KEPT, Key};
 use lovebird::settings::Config;
-use lovebird::{ClientOptions, KEYS_KEPT, Key, ProposeError, Read, SubscribeError};
+use lovebird::subscriptions::SubscribeError;
+use lovebird::{ProposeError, Read};
 use lovebird_core::format::record::{Number, push_record};
 use lovebird_core::ports::transport::refusal::Refusal;
 use lovebird_core::ports::transport::{Outcome, ProposalKind, ProposeOpen, ProposeRequest};
@@ -225,11 +227,9 @@ async fn a_key_with_a_very_old_number_is_refused_and_not_executed_again() {
 #[ignore = "slow"]
 async fn a_command_with_an_expired_name_fails_and_is_never_executed_twice() {
     let mut cluster = three_nodes::<List>(steady()).await;
-    let options = ClientOptions {
-        key_expiry: Duration::from_secs(1),
-        timeout: Duration::from_secs(30),
-        ..ClientOptions::default()
-    };
+    let options = ClientOptions::default()
+        .with_key_expiry(Duration::from_secs(1))
+        .with_timeout(Duration::from_secs(30));
     let client = cluster.client_with("client", &ALL, options);
     client.propose_as(&key("alice", 1), 1).await.unwrap();
     // Commands of other clients move log time forward.
@@ -253,11 +253,9 @@ async fn a_command_with_an_expired_name_fails_and_is_never_executed_twice() {
 #[tokio::test(start_paused = true)]
 async fn a_client_whose_session_expired_while_it_was_idle_does_not_notice() {
     let mut cluster = three_nodes::<List>(steady()).await;
-    let options = ClientOptions {
-        session_expiry: Duration::from_secs(1),
-        timeout: Duration::from_secs(30),
-        ..ClientOptions::default()
-    };
+    let options = ClientOptions::default()
+        .with_session_expiry(Duration::from_secs(1))
+        .with_timeout(Duration::from_secs(30));
     let client = cluster.client_with("client", &ALL, options);
     client.propose(1).await.unwrap();
     tokio::time::sleep(Duration::from_secs(2)).await;
@@ -344,7 +342,7 @@ async fn a_replaced_leader_that_still_believes_it_leads_gives_no_final_answer() 
     client.propose(1).await.unwrap();
     assert_eq!(
         cluster.node(old).status().role,
-        lovebird::Role::Leader,
+        lovebird::status::Role::Leader,
         "the old leader must still believe that it leads"
     );
     let of_session = Number { session: 1, sequence: 2, window: 0 };

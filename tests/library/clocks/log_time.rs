@@ -3,7 +3,8 @@
 use std::time::{Duration, SystemTime};
 
 use super::service::{Command, Leases, Reply};
-use lovebird::{Event, Read};
+use lovebird::Read;
+use lovebird::subscriptions::Event;
 use lovebird_tests::in_memory::{ALL, Cluster, quick, restart_all};
 
 fn acquire(holder: &str, duration: Duration) -> Command {

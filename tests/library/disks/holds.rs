@@ -20,7 +20,7 @@ const COMMAND_BYTES: u64 = 8 << 10;
 
 fn small_node() -> Cluster<Shop> {
     let options = Config { snapshot_records: 10, keep_records: 2, ..steady() };
-    let cluster = Cluster::new(1, Shop::for_node).with_config(options);
+    let cluster = Cluster::new(1, Shop::for_node).with_config(options.clone());
     cluster.disk(1).set_size(Some(DISK_BYTES));
     cluster
 }
@@ -138,7 +138,7 @@ async fn writes_outgrow_the_disks_despite(trouble: Trouble, options: Config) {
             _ => None,
         }
     });
-    let mut cluster = Cluster::new(3, Shop::for_node).with_config(options);
+    let mut cluster = Cluster::new(3, Shop::for_node).with_config(options.clone());
     cluster.network = network;
     cluster.config.delays_snapshots = Some(true);
     cluster.config.waits_for_members = Some(true);
@@ -187,9 +187,9 @@ async fn no_trouble_of_one_follower_costs_a_command() {
 
 #[tokio::test(start_paused = true)]
 async fn a_promise_that_fills_the_disk_is_not_blamed_on_keep_records() {
-    let keep = Some(lovebird::Keep { time: Duration::MAX, bytes: u64::MAX, records: u64::MAX });
+    let keep = Some(lovebird::settings::Keep { time: Duration::MAX, bytes: u64::MAX, records: u64::MAX });
     let options = Config { keep, snapshot_records: 100_000, keep_records: 10_000, ..steady() };
-    let cluster = small_node().with_config(options).started().await;
+    let cluster = small_node().with_config(options.clone()).started().await;
     let refusal = write(&cluster, DISK_BYTES).await.unwrap_err().to_string();
     assert!(refusal.contains("the history") && !refusal.contains("keep_records"), "{refusal}");
 }

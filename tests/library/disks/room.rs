@@ -5,7 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use lovebird::settings::Config;
-use lovebird::{Client, Health, OnceKey, ProposeError, Read};
+use lovebird::status::Health;
+use lovebird::{Client, OnceKey, ProposeError, Read};
 use lovebird_storage::Disk;
 use lovebird_tests::in_memory::{ALL, Cluster, List, Sizes, Sum, increment, on_machine, operator, steady};
 

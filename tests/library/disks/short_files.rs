@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use lovebird::settings::Config;
-use lovebird::{Audit, Read};
+use lovebird::Read;
+use lovebird::settings::{Audit, Config};
 use lovebird_core::formation::IfEmpty;
 use lovebird_storage::{Disk, MemoryDisk};
 use lovebird_tests::in_memory::{Cluster, Sum, increment, quick, three_nodes};

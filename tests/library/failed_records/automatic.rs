@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lovebird::feeds::{FIRST, InMemory, commands, events};
+use lovebird::operations::{Change, Standing};
 use lovebird::settings::Config;
-use lovebird::{Change, Event, FailedRecords, OnceKey, Read, Standing};
+use lovebird::subscriptions::Event;
+use lovebird::{FailedRecords, OnceKey, Read};
 use lovebird_tests::in_memory::{ALL, Cluster, Gate, HookedSum, ServiceCall, restart_all};
 use lovebird_tests::network::{Fault, faulty_network};
 use tokio::time::Instant;

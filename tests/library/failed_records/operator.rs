@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lovebird::feeds::events;
-use lovebird::{Change, FailedRecords, FailureKind, Primary, Read, Standing};
+use lovebird::operations::{Change, FailureKind, Standing};
+use lovebird::{FailedRecords, Primary, Read};
 use lovebird_core::format::identity::ClusterId;
 use lovebird_storage::rescue::{Join, rescue};
 use lovebird_tests::in_memory::{ALL, Cluster, operator, restart_all};

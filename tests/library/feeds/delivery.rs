@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lovebird::clients::ClientOptions;
 use lovebird::feeds::{FIRST, FeedOperator, InMemory, commands, events};
 use lovebird::settings::Config;
-use lovebird::{ClientOptions, Primary, Read, ReplicaActivity};
+use lovebird::status::ReplicaActivity;
+use lovebird::{Primary, Read};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_feeds::runner::Plan;
 use lovebird_tests::harness::soak::Rng;

@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
-use lovebird::OperatorError;
 use lovebird::feeds::{FIRST, FeedOperator, Start, events};
+use lovebird::operations::OperatorError;
 use lovebird_core::format::directory::FEEDS_NAME;
 use lovebird_tests::in_memory::{Cluster, steady, until};
 use lovebird_tests::network::{Fault, faulty_network};

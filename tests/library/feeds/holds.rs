@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use lovebird::Client;
 use lovebird::feeds::{FIRST, FeedOperator, Start};
+use lovebird::operations::Standing;
 use lovebird::settings::Config;
-use lovebird::{Client, Standing};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_tests::in_memory::{ALL, Cluster, quick, until};
 use tokio::time::sleep;

@@ -258,7 +258,7 @@ async fn a_task_can_shut_its_own_node_down() {
     let client = cluster.node(id).client();
     tokio::spawn(async move { client.query((), Read::AtLeast(u64::MAX)).await });
     nodes.lock().unwrap().insert(id, cluster.node(id).clone());
-    assert_eq!(stop_reason(cluster.node(id)).await, lovebird::Stopped::Shutdown);
+    assert_eq!(stop_reason(cluster.node(id)).await, lovebird::status::Stopped::Shutdown);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,7 +1,7 @@
 //! An operator's orders destroy nothing that a feed still needs.
 
-use lovebird::OperatorError;
 use lovebird::feeds::{FIRST, FeedOperator, InMemory, Start};
+use lovebird::operations::OperatorError;
 use lovebird_tests::in_memory::Cluster;
 
 use lovebird_tests::services::shop::{Ledger, Shop, sales, sell};

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use lovebird::settings::Config;
-use lovebird::{Event, Keep, Key, Read};
+use lovebird::Read;
+use lovebird::clients::Key;
+use lovebird::settings::{Config, Keep};
+use lovebird::subscriptions::Event;
 use lovebird_tests::in_memory::{ALL, Cluster, quick, until};
 use tokio::time::sleep;
 

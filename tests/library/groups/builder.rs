@@ -1,7 +1,8 @@
 //! The public way to many groups, with real sockets and disks.
 
 use futures_util::future::{join_all, try_join_all};
-use lovebird::{GroupLimits, NodeBuilder, StartError, connect_groups};
+use lovebird::shards::{GroupLimits, connect_groups};
+use lovebird::{NodeBuilder, StartError};
 use lovebird_tests::harness::ports::free_address;
 use lovebird_tests::in_memory::{LONG, Sum};
 

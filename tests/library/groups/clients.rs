@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use lovebird::{
-    Arrangement, Client, ClientOptions, Event, GroupLimits, GroupsError, OperatorError, Primary, Read,
-    ReplicaActivity, group_of,
-};
+use lovebird::clients::ClientOptions;
+use lovebird::operations::OperatorError;
+use lovebird::shards::{Arrangement, GroupLimits, GroupsError, group_of};
+use lovebird::status::ReplicaActivity;
+use lovebird::subscriptions::Event;
+use lovebird::{Client, Primary, Read};
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_tests::in_memory::{Gate, HookedSum, LONG, List, ServiceCall, Sum};
 
@@ -79,7 +81,7 @@ async fn a_rolling_restart_adds_the_first_groups_and_later_a_name_of_another_typ
             cluster.shut_down(id).await;
             cluster.restart(id).await;
             cluster
-                .until("the node is ready", || cluster.nodes[&id].health() == lovebird::Health::Ready)
+                .until("the node is ready", || cluster.nodes[&id].health() == lovebird::status::Health::Ready)
                 .await;
         }
         cluster.until_in_place().await;
@@ -122,7 +124,7 @@ async fn an_operator_creates_a_name_on_a_running_cluster() {
 #[tokio::test(start_paused = true)]
 async fn clients_cannot_write_to_the_directory() {
     let cluster = with_counts(1, 1, None).await;
-    let options = ClientOptions { group: 1, ..ClientOptions::default() };
+    let options = ClientOptions::default().with_group(1);
     let client = Client::<Sum>::over_with(&cluster.network.transport("client"), [address(1)], options);
     let refusal = client.propose(1).await.unwrap_err();
     assert!(refusal.to_string().contains("only the nodes write to the directory"), "{refusal}");
@@ -176,7 +178,7 @@ async fn a_panic_stops_one_group_on_one_node_and_the_others_elect_a_leader() {
     write_to_all(&client, 1).await;
     write_to_all(&client, 2).await;
     let is_stopped =
-        |replica: &lovebird::ReplicaStatus| matches!(replica.activity, ReplicaActivity::Stopped(_));
+        |replica: &lovebird::status::ReplicaStatus| matches!(replica.activity, ReplicaActivity::Stopped(_));
     assert_eq!(cluster.replicas(1).iter().map(is_stopped).collect::<Vec<_>>(), [true, false, false]);
     assert_ne!(cluster.leaders()[&FIRST], 1);
     assert_eq!(cluster.node(1).client().propose(5).await.unwrap().reply, 5);
@@ -193,7 +195,7 @@ async fn the_client_of_a_group_outlives_its_parent_and_the_runtime_of_its_first_
     let client = tokio::task::spawn_blocking(elsewhere).await.unwrap();
     let mut subscription = client.subscribe(1);
     cluster.join(3).await;
-    cluster.change(lovebird::Change::Replace { old: 2, node: 3, address: address(3) }).await;
+    cluster.change(lovebird::operations::Change::Replace { old: 2, node: 3, address: address(3) }).await;
     cluster.kill(2).await;
     assert_eq!(client.propose(count("a")).await.unwrap().index, 1);
     drop(client);

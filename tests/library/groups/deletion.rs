@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::StreamExt;
-use lovebird::{
-    Arrangement, Change, ClientOptions, GroupClient, GroupLimits, GroupsError, NodeId, OperatorError, Read,
-    Standing, StartError,
-};
+use lovebird::clients::ClientOptions;
+use lovebird::operations::{Change, OperatorError, Standing};
+use lovebird::shards::{Arrangement, GroupLimits, GroupsError};
+use lovebird::{GroupClient, NodeId, Read, StartError};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_core::ports::transport::{Endpoint, Hello, HelloReply, Pulse, Replies, Route, TransportResult};
 use lovebird_storage::Disk;
-use lovebird_tests::fake_node::{FakeHandler, FakeNode};
+use lovebird_tests::fake_node::FakeHandler;
 use lovebird_tests::network::{Fault, Firewall};
 use tokio::time::{Instant, sleep};
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use lovebird::{Health, NodeId};
+use lovebird::NodeId;
+use lovebird::status::Health;
 use lovebird_tests::in_memory::operator;
 use lovebird_tests::services::fragile::until_trouble;
 

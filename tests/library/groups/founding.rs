@@ -4,7 +4,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use lovebird::{Change, Health, NodeId};
+use lovebird::NodeId;
+use lovebird::operations::Change;
+use lovebird::status::Health;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_transport::{Conditions, Delivery, Envelope, MemoryNetwork};
 

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lovebird::{Arrangement, Change, GroupId, NodeId, Role};
+use lovebird::NodeId;
+use lovebird::operations::Change;
+use lovebird::shards::{Arrangement, GroupId};
+use lovebird::status::Role;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_tests::in_memory::LONG;
 use tokio::time::{Instant, sleep};

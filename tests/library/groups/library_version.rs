@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use lovebird::{Change, GroupId, NodeId, OnceKey, ReplicaActivity, Status, Versions};
+use lovebird::operations::Change;
+use lovebird::shards::GroupId;
+use lovebird::status::{ReplicaActivity, Status, Versions};
+use lovebird::{NodeId, OnceKey};
 use lovebird_core::format::directory::Arrangement;
 use lovebird_core::format::versions::LIBRARY_VERSION;
 use lovebird_tests::in_memory::LONG;

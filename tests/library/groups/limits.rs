@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lovebird::{Arrangement, GroupLimits, Key, ProposeError, Read};
+use lovebird::clients::Key;
+use lovebird::shards::{Arrangement, GroupLimits};
+use lovebird::{ProposeError, Read};
 use lovebird_core::format::directory::{DIRECTORY_GROUP, LimitChange};
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_tests::in_memory::{LONG, operator, until};
@@ -34,9 +36,9 @@ async fn set(cluster: &Cluster, limits: GroupLimits) {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn commands_beyond_a_rate_never_enter_the_log() {
-    let commands = GroupLimits { commands_per_second: Some(60), ..GroupLimits::default() };
+    let commands = GroupLimits::default().with_commands_per_second(Some(60));
     // Each command has 7 or 8 bytes.
-    let bytes = GroupLimits { bytes_per_second: Some(420), ..GroupLimits::default() };
+    let bytes = GroupLimits::default().with_bytes_per_second(Some(420));
     for (limits, text) in [(commands, "60 commands a second"), (bytes, "420 bytes a second")] {
         let cluster = limited(3, limits).await;
         let (client, began) = (cluster.counts().await, Instant::now());
@@ -67,8 +69,7 @@ async fn a_retry_of_a_committed_command_gets_its_reply_even_at_a_limit() {
     let cluster = limited(1, GroupLimits::default()).await;
     let (first, second) = (cluster.counts().await.group(0), cluster.counts().await.group(0));
     let committed = first.propose_as(&Key { name: "web".to_owned(), number: 1 }, count("a")).await.unwrap();
-    set(&cluster, GroupLimits { commands_per_second: Some(0), sessions: Some(0), ..GroupLimits::default() })
-        .await;
+    set(&cluster, GroupLimits::default().with_commands_per_second(Some(0)).with_sessions(Some(0))).await;
     let mut sequence = 2;
     let refusal = loop {
         match first.propose_as(&Key { name: "web".to_owned(), number: sequence }, count("a")).await {
@@ -89,7 +90,7 @@ async fn a_retry_of_a_committed_command_gets_its_reply_even_at_a_limit() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_group_refuses_sessions_beyond_the_limit() {
-    let cluster = limited(1, GroupLimits { sessions: Some(2), ..GroupLimits::default() }).await;
+    let cluster = limited(1, GroupLimits::default().with_sessions(Some(2))).await;
     let clients = join_all((0..5).map(|_| cluster.counts())).await;
     let outcomes = join_all(clients.iter().map(|client| client.propose(count("a")))).await;
     assert_eq!(outcomes.iter().flatten().count(), 2);
@@ -133,7 +134,7 @@ async fn a_state_that_is_too_large_takes_no_commands_until_the_limit_is_raised()
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn names_of_keys_count_against_the_limits() {
-    let cluster = limited(1, GroupLimits { commands_per_second: Some(0), ..GroupLimits::default() }).await;
+    let cluster = limited(1, GroupLimits::default().with_commands_per_second(Some(0))).await;
     let client = cluster.counts().await.group(0);
     let log_bytes = async || cluster.nodes[&1].endpoint().report(FIRST).await.unwrap().measurements.log_bytes;
     let before = log_bytes().await;
@@ -146,7 +147,7 @@ async fn names_of_keys_count_against_the_limits() {
 
 #[tokio::test(start_paused = true)]
 async fn changes_of_different_limits_through_different_nodes_at_once_are_all_kept() {
-    let cluster = &limited(1, GroupLimits { sessions: Some(9), ..GroupLimits::default() }).await;
+    let cluster = &limited(1, GroupLimits::default().with_sessions(Some(9))).await;
     let changes = [
         (1, LimitChange { commands_per_second: Some(Some(1)), ..LimitChange::default() }),
         (2, LimitChange { bytes_per_second: Some(Some(2)), ..LimitChange::default() }),
@@ -156,8 +157,7 @@ async fn changes_of_different_limits_through_different_nodes_at_once_are_all_kep
         operator(cluster, &[id]).change_limits(NAME, change).await.unwrap()
     });
     join_all(changing).await;
-    let expected =
-        GroupLimits { commands_per_second: Some(1), bytes_per_second: Some(2), ..GroupLimits::default() };
+    let expected = GroupLimits::default().with_commands_per_second(Some(1)).with_bytes_per_second(Some(2));
     assert_eq!(cluster.operator().directory().await.unwrap().unwrap().names[NAME].limits, expected);
 }
 
@@ -189,7 +189,7 @@ async fn a_change_of_limits_under_a_deposed_leader_undoes_no_later_one() {
         };
         tokio::join!(change(std::slice::from_ref(&leader), first), overtake);
         let expected =
-            GroupLimits { commands_per_second: Some(1), bytes_per_second: Some(2), ..GroupLimits::default() };
+            GroupLimits::default().with_commands_per_second(Some(1)).with_bytes_per_second(Some(2));
         let limits = cluster.operator().directory().await.unwrap().unwrap().names[NAME].limits;
         assert_eq!(limits, expected, "cut after {cut_after_ms} ms");
     }

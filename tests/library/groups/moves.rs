@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use lovebird::{
-    Arrangement, Change, MembershipVersion, NodeId, Operator, OperatorError, Read, Standing, SubscribeError,
-};
+use lovebird::operations::{Change, MembershipVersion, OperatorError, Standing};
+use lovebird::shards::Arrangement;
+use lovebird::subscriptions::SubscribeError;
+use lovebird::{NodeId, Operator, Read};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_core::ports::runtime;

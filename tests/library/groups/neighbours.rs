@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use lovebird::directory::MOVES_AT_ONCE;
-use lovebird::{Health, ReplicaActivity, ReplicaStatus, Role};
+use lovebird::shards::directory::MOVES_AT_ONCE;
+use lovebird::status::{Health, ReplicaActivity, ReplicaStatus, Role};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_tests::in_memory::{Gate, LONG};

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lovebird::{Arrangement, Change, Health, NodeId, ReplicaActivity, ReplicaStatus, Role};
+use lovebird::NodeId;
+use lovebird::operations::Change;
+use lovebird::shards::Arrangement;
+use lovebird::status::{Health, ReplicaActivity, ReplicaStatus, Role};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_tests::network::{Fault, Firewall};

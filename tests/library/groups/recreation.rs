@@ -1,6 +1,7 @@
 //! Clients of a group that an operator has created anew.
 
-use lovebird::{Arrangement, Read};
+use lovebird::Read;
+use lovebird::shards::Arrangement;
 use lovebird_core::node::formation::IfEmpty;
 
 use super::service::{Get, count};

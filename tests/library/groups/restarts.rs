@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use lovebird::{Change, GroupClient, Health, Node, Read, ReplicaActivity, ReplicaStatus, Role, StartError};
+use lovebird::operations::Change;
+use lovebird::status::{Health, ReplicaActivity, ReplicaStatus, Role};
+use lovebird::{GroupClient, Node, Read, StartError};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_core::ports::runtime::unix_time;
@@ -249,7 +251,7 @@ async fn a_node_that_learns_of_a_contradiction_after_its_start_is_not_ready() {
     cluster.shut_down(2).await;
     cluster.define = Box::new(|_| vec![counts(1, None)]);
     cluster.restart(2).await;
-    let standing = lovebird::Standing::Learner;
+    let standing = lovebird::operations::Standing::Learner;
     cluster.change(Change::Add { node: 2, address: cluster.address(2), standing }).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     let report = cluster.node(2).endpoint().report(0).await.unwrap();

@@ -3,7 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use lovebird::{Health, SubscribeError};
+use lovebird::status::Health;
+use lovebird::subscriptions::SubscribeError;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_tests::network::{Fault, Firewall, faulty_network};
 use lovebird_tests::services::fragile::{troubles, until_trouble};

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use lovebird::{Context, Group, Keyed, StateMachine};
+use lovebird::shards::Group;
+use lovebird::{Context, Keyed, StateMachine};
 use serde::{Deserialize, Serialize};
 
 /// Counts for each key. `hook` sees each command before it is applied.

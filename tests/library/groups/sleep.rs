@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lovebird::{Event, Operator, Read};
+use lovebird::subscriptions::Event;
+use lovebird::{Operator, Read};
 use lovebird_tests::network::{Fault, Firewall, faulty_network};
 
 use super::service::{Count, Get, count};
@@ -122,8 +123,9 @@ async fn sleeping_groups_elect_leaders_when_a_node_dies_falls_silent_or_restarts
 
     cluster.until_asleep().await;
     [2, 3].iter().for_each(|id| cluster.network.cut(&address(1), &address(*id)));
-    let led =
-        |id| cluster.replicas(id).iter().filter(|replica| replica.role == lovebird::Role::Leader).count();
+    let led = |id| {
+        cluster.replicas(id).iter().filter(|replica| replica.role == lovebird::status::Role::Leader).count()
+    };
     cluster.until("the others lead all groups", || led(2) + led(3) == 12).await;
     [2, 3].iter().for_each(|id| cluster.network.heal(&address(1), &address(*id)));
     write_to_all(&client, 1).await;
@@ -205,7 +207,7 @@ async fn a_subscriber_leaves_a_sleeping_leader_that_was_deposed_behind_its_back(
     cluster.until_asleep().await;
     cluster.network.cut(&address(1), &address(2));
     cluster.network.cut(&address(2), &address(1));
-    cluster.until("node 2 leads", || cluster.replicas(2)[0].role == lovebird::Role::Leader).await;
+    cluster.until("node 2 leads", || cluster.replicas(2)[0].role == lovebird::status::Role::Leader).await;
     write_to_all(&cluster.nodes[&2].groups(super::support::NAME).await.unwrap(), 2).await;
     // The rare check of a trusted leader would come only after 30 s.
     tokio::time::timeout(Duration::from_secs(25), subscription.next()).await.unwrap().unwrap();

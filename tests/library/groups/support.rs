@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{LocalBoxFuture, join_all, try_join_all};
+use lovebird::operations::{Change, Standing};
 use lovebird::settings::Config;
-use lovebird::{
-    Change, Directory, GroupClient, GroupId, Health, Node, NodeId, Read, ReplicaActivity, ReplicaStatus,
-    Role, Standing,
-};
+use lovebird::shards::{Directory, GroupId};
+use lovebird::status::{Health, ReplicaActivity, ReplicaStatus, Role};
+use lovebird::{GroupClient, Node, NodeId, Read};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_tests::in_memory::{LONG, Sum, until};

@@ -3,7 +3,8 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use lovebird::{Limits, NodeBuilder};
+use lovebird::NodeBuilder;
+use lovebird::limits::Limits;
 use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::ports::transport::Question;
 use lovebird_tests::harness::ports::free_address;
@@ -84,7 +85,7 @@ async fn unread_replies_count_towards_the_memory_of_their_connection() {
     let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
     let builder =
         NodeBuilder::new(Sum::default).groups(NAME, 1, Counts::new).cluster("shop").id(1).member(1, &address);
-    let limits = Limits { held_bytes: HELD_BYTES, ..Limits::default() };
+    let limits = Limits::default().with_held_bytes(HELD_BYTES);
     let node = builder.listen(&address).data_dir(folder.path()).limits(limits).start().await.unwrap();
     let client = node.groups::<Counts>(NAME).await.unwrap().with_timeout(LONG);
     let index = client.propose(count("k".repeat(STATE_BYTES))).await.unwrap().index;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use lovebird::{Directory, NodeId};
+use lovebird::NodeId;
+use lovebird::shards::Directory;
 use lovebird_tests::in_memory::LONG;
 
 use super::service::count;

@@ -4,8 +4,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use lovebird::settings::Config;
-use lovebird::{Audit, Divergence, Health, Read, Service, StartError, Stopped};
+use lovebird::settings::{Audit, Config};
+use lovebird::status::{Divergence, Health, Stopped};
+use lovebird::{Read, Service, StartError};
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::transport::{

@@ -3,8 +3,10 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use lovebird::settings::Config;
-use lovebird::{Audit, Event, Health, Read};
+use lovebird::Read;
+use lovebird::settings::{Audit, Config};
+use lovebird::status::Health;
+use lovebird::subscriptions::Event;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::disk::{Call, Fault};
 use lovebird_tests::in_memory::{ALL, Cluster, Gate, LONG, until};
@@ -268,7 +270,7 @@ async fn a_leader_that_has_agreed_and_then_starts_from_an_older_fetched_snapshot
 async fn a_start_from_a_fetched_snapshot_makes_a_copy_for_all_records_in_the_log() {
     let options = Config { keep_records: 1000, ..options() };
     let (mut cluster, probes) = start(3, options).await;
-    cluster.config = Config { audit: Audit::Off, snapshot_fetch_timeout: Some(LONG), ..options };
+    cluster.config = Config { audit: Audit::Off, snapshot_fetch_timeout: Some(LONG), ..options.clone() };
     cluster.kill(1).await;
     cluster.restart(1).await;
     cluster.make_leader(1).await;

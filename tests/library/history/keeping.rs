@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use lovebird::settings::Config;
-use lovebird::{Client, Keep, Read};
+use lovebird::settings::{Config, Keep};
+use lovebird::{Client, Read};
 use lovebird_core::ports::runtime;
 use lovebird_storage::disk::Call;
 use lovebird_tests::in_memory::{ALL, Cluster, HookedSum, LONG, ServiceCall, restart_all, until};

@@ -1,6 +1,8 @@
 //! A new disk gets the history that the other nodes keep.
 
-use lovebird::{Health, Keep, Read};
+use lovebird::Read;
+use lovebird::settings::Keep;
+use lovebird::status::Health;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_tests::in_memory::{ALL, Cluster, until};
 

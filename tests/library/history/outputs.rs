@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use lovebird::settings::Config;
-use lovebird::{Context, Outputs, Read, SubscribeError};
+use lovebird::subscriptions::{Outputs, SubscribeError};
+use lovebird::{Context, Read};
 use lovebird_tests::in_memory::{ALL, Cluster, LONG, until};
 use lovebird_tests::services::scripted::{COUNTING, Rules, State};
 use tokio::time::Instant;

@@ -6,8 +6,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lovebird::settings::Config;
-use lovebird::{Cause, Change, Client, NodeBuilder, QueryError, Read, ReplayLimits, Standing};
+use lovebird::clients::Cause;
+use lovebird::operations::{Change, Standing};
+use lovebird::settings::{Config, ReplayLimits};
+use lovebird::{Client, NodeBuilder, QueryError, Read};
 use lovebird_core::ports::runtime::random_u64;
 use lovebird_core::ports::transport::Question;
 use lovebird_tests::harness::ports;
@@ -143,7 +145,7 @@ async fn stuck_replays_are_bounded_and_stop_neither_writes_nor_reads() {
 
 #[tokio::test(start_paused = true)]
 async fn a_replay_that_panics_or_is_too_large_fails_only_its_caller() {
-    let replays = ReplayLimits { state_bytes: 20, ..ReplayLimits::default() };
+    let replays = ReplayLimits::default().with_state_bytes(20);
     let (cluster, probes) = start(1, Config { replays, ..keeping(None) }).await;
     let client = cluster.client();
     let refusal = async |index| match client.query((), Read::AsOf(index)).await.unwrap_err() {

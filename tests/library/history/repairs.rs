@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use lovebird::{Health, OperatorError, Read};
+use lovebird::Read;
+use lovebird::operations::OperatorError;
+use lovebird::status::Health;
 use lovebird_storage::Disk;
 use lovebird_tests::in_memory::{Cluster, until};
 

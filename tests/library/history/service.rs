@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lovebird::settings::Config;
-use lovebird::{Client, Context, Keep, Service, StateMachine};
+use lovebird::settings::{Config, Keep};
+use lovebird::{Client, Context, Service, StateMachine};
 use lovebird_tests::in_memory::{Cluster, Gate, operator, steady};
 use serde::{Deserialize, Serialize};
 

@@ -2,8 +2,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
+use lovebird::Read;
 use lovebird::settings::Config;
-use lovebird::{Health, Read};
+use lovebird::status::Health;
 use lovebird_tests::in_memory::{ALL, Cluster};
 use lovebird_tests::services::account::Account;
 

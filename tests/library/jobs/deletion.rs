@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use lovebird::jobs::{JobClient, JobOperator, Stage};
+use lovebird::operations::{Change, Standing};
 use lovebird::topics::Retention;
-use lovebird::{Change, NodeBuilder, Standing, operate};
+use lovebird::{NodeBuilder, operate};
 use lovebird_tests::harness::ports;
 use lovebird_tests::in_memory::{LONG, until};
 use tokio::time::{sleep, timeout};

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use lovebird::feeds::FeedOperator;
 use lovebird::jobs::{JobOperator, JobVersion, Stage, VersionStatus};
+use lovebird::operations::OperatorError;
+use lovebird::status::ReplicaActivity;
 use lovebird::topics::Retention;
-use lovebird::{OperatorError, ReplicaActivity};
 use lovebird_tests::in_memory::{restart_all, until};
 use tokio::time::sleep;
 

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use lovebird::Primary;
 use lovebird::feeds::{FIRST, FeedOperator, Start};
 use lovebird::jobs::{JobOperator, Stage};
+use lovebird::operations::OperatorError;
 use lovebird::settings::Config;
-use lovebird::{OperatorError, Primary};
 use lovebird_tests::harness::soak::Rng;
 use lovebird_tests::in_memory::{Cluster, quick, until};
 use tokio::time::{sleep, timeout};

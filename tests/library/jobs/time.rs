@@ -2,10 +2,12 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use lovebird::Context;
 use lovebird::feeds::{FeedOperator, commands};
 use lovebird::jobs::{JobOperator, Windows};
+use lovebird::services::NoService;
+use lovebird::status::ReplicaActivity;
 use lovebird::topics::{Retention, Topic};
-use lovebird::{Context, NoService, ReplicaActivity};
 use lovebird_tests::in_memory::{Cluster, until};
 use tokio::time::{Instant, sleep};
 

@@ -6,10 +6,12 @@ mod failover;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use lovebird::Client;
+use lovebird::limits::Limits;
+use lovebird::security::{Action, Caller, Denied};
 use lovebird::settings::Config;
 use lovebird::tables::{Change, Table, TableClient};
 use lovebird::topics::{Retention, Topic};
-use lovebird::{Action, Caller, Client, Denied, Limits};
 use lovebird_kafka::{Offsets, Port, commands, events};
 use lovebird_tests::in_memory::{ALL, Sum};
 use lovebird_tests::kafka::Consumer;
@@ -100,7 +102,7 @@ async fn only_a_search_for_the_coordinator_ends_a_long_poll_early() {
 #[tokio::test(start_paused = true)]
 async fn all_messages_arrive_within_the_size_limit_with_any_budget() {
     for held_bytes in [1, Limits::default().held_bytes] {
-        let options = Config { limits: Limits { held_bytes, ..Limits::default() }, ..Config::default() };
+        let options = Config { limits: Limits::default().with_held_bytes(held_bytes), ..Config::default() };
         let cluster = nodes(1, 3).with_config(options).in_place().await;
         let large = "x".repeat(100_000);
         for group in 0..3 {

@@ -6,8 +6,10 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use lovebird::operations::{Change, Standing};
 use lovebird::settings::Config;
-use lovebird::{Change, Node, Operator, Read, Role, Standing, connect};
+use lovebird::status::Role;
+use lovebird::{Node, Operator, Read, connect};
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::ports::transport::{Endpoint, Transport};
 use lovebird_storage::{LogOptions, MemoryDisk};

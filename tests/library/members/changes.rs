@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use lovebird::{
-    Change, Client, ClientOptions, Member, Node, Operator, Read, Role, Standing, StartError, Status, Stopped,
-};
+use lovebird::clients::ClientOptions;
+use lovebird::operations::{Change, Standing};
+use lovebird::status::{Member, Role, Status, Stopped};
+use lovebird::{Client, Node, Operator, Read, StartError};
 use lovebird_core::node::formation::IfEmpty;
 
 use lovebird_tests::in_memory::{Cluster, Sum, operator, quick, steady, stop_reason, until};

@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use lovebird::{MembershipVersion, Node, StartError, Stopped};
+use lovebird::operations::MembershipVersion;
+use lovebird::status::Stopped;
+use lovebird::{Node, StartError};
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::{LogOptions, MemoryDisk};

@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use lovebird::Read;
+use lovebird::operations::Change;
 use lovebird::settings::Config;
-use lovebird::{Change, Read};
 
 use lovebird_tests::in_memory::{Cluster, Sum, operator, quick, steady};
 

@@ -7,7 +7,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
-use lovebird::{ClientOptions, Node, Read, StartError};
+use lovebird::clients::ClientOptions;
+use lovebird::{Node, Read, StartError};
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::{ClusterId, RaftId};
 use lovebird_core::node::formation::IfEmpty;
@@ -66,7 +67,7 @@ async fn with_a_liar() -> Cluster<Sum> {
 #[tokio::test(start_paused = true)]
 async fn a_false_acknowledgement_commits_nothing() {
     let mut cluster = with_a_liar().await;
-    let options = ClientOptions { timeout: Duration::from_millis(1500), ..ClientOptions::default() };
+    let options = ClientOptions::default().with_timeout(Duration::from_millis(1500));
     // Node 2 also stores this command, so it is committed.
     cluster.client_at("client", &[1]).propose(1).await.unwrap();
     cluster.network.unregister("node-3");

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use lovebird::{Change, Standing};
+use lovebird::operations::{Change, Standing};
 use lovebird_core::node::formation::IfEmpty;
 use tokio::time::{sleep, timeout};
 

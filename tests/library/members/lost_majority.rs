@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use lovebird::Read;
+use lovebird::operations::{Change, OperatorError, Standing};
 use lovebird::settings::Config;
-use lovebird::{Change, OperatorError, Read, Standing};
 use lovebird_core::node::formation::IfEmpty;
 
 use lovebird_tests::in_memory::{Cluster, Sum, operator, steady, three_nodes, until};

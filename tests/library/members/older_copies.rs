@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use lovebird::StartError;
 use lovebird::settings::Config;
-use lovebird::{StartError, Stopped};
+use lovebird::status::Stopped;
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::node::formation::IfEmpty;

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use lovebird::clients::ClientOptions;
+use lovebird::operations::{Change, Standing};
 use lovebird::settings::Config;
-use lovebird::{Change, ClientOptions, Committed, Node, Read, Standing};
+use lovebird::{Committed, Node, Read};
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::LogOptions;
@@ -77,7 +79,7 @@ async fn begin() -> Scenario {
 #[ignore = "slow"]
 async fn nothing_is_lost_to_an_older_copy_that_is_refused() {
     let Scenario { mut cluster, old, voter, acknowledged } = begin().await;
-    let options = ClientOptions { timeout: HELLO_DELAY * 4, ..ClientOptions::default() };
+    let options = ClientOptions::default().with_timeout(HELLO_DELAY * 4);
     let reader = cluster.client_with("a reader", &[old], options);
     let read = tokio::spawn(async move { reader.query((), Read::Linearizable).await });
     let client = cluster.client_with("another client", &[old], options);
@@ -233,7 +235,7 @@ async fn nothing_is_lost_to_a_copy_of_a_node_that_waited_to_be_added() {
     cluster.heal(3, old);
     tokio::time::sleep(Duration::from_millis(1500)).await;
 
-    let options = ClientOptions { timeout: HELLO_DELAY * 4, ..ClientOptions::default() };
+    let options = ClientOptions::default().with_timeout(HELLO_DELAY * 4);
     let reader = cluster.client_with("a reader", &[old], options);
     let read = tokio::spawn(async move { reader.query((), Read::Linearizable).await });
     let started = cluster.start_again(3, IfEmpty::Wait).await;

@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
+use lovebird::clients::ClientOptions;
+use lovebird::operations::{Change, Standing};
+use lovebird::security::{Caller, CallerRole};
 use lovebird::settings::Config;
-use lovebird::{Caller, CallerRole, Change, ClientOptions, NodeBuilder, Read, Standing, Stopped};
+use lovebird::status::Stopped;
+use lovebird::{NodeBuilder, Read};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::MemoryDisk;
 
@@ -170,7 +174,7 @@ async fn vote_of_an_older_copy_does_not_count() {
     cluster.kill(5).await;
     cluster.rejoin(4);
     cluster.restart(2).await;
-    let short_timeout = ClientOptions { timeout: Duration::from_secs(2), ..ClientOptions::default() };
+    let short_timeout = ClientOptions::default().with_timeout(Duration::from_secs(2));
     let lost = cluster.client_with("client", &[4], short_timeout).propose(100).await;
     assert!(lost.is_err(), "node 4 became leader with the vote of an older copy");
     cluster.start_again(5, IfEmpty::Wait).await.unwrap();

@@ -5,8 +5,9 @@ use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 
+use lovebird::Node;
+use lovebird::services::Model;
 use lovebird::settings::Config;
-use lovebird::{Model, Node};
 use lovebird_core::format::entry::{Entry, EntryKind};
 use lovebird_core::format::fence::FenceState;
 use lovebird_core::format::identity::{ClusterId, Identity, Membership, RaftId};
@@ -104,6 +105,11 @@ async fn snapshot_wins(entries: Vec<Entry>, last: (u64, u64)) {
         metadata: Arc::new(MetadataFile::new(Arc::new(RealDisk), dir.path())),
         transport: Arc::new(GrpcTransport::new()),
         guard: Box::new(log),
+        hosting: None,
+        extension: None,
+        repairs: None,
+        make: None,
+        fork: None,
     };
     let node = Node::open(Sum::default(), parts, Config::default()).await.unwrap();
     let status = node.status();

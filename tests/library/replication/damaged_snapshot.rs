@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use lovebird::Read;
 use lovebird::settings::Config;
-use lovebird::{Event, Read};
+use lovebird::subscriptions::Event;
 use lovebird_storage::Disk;
 
 use lovebird_tests::in_memory::{Cluster, Sum, quick, until};

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lovebird::settings::Config;
-use lovebird::{Node, ProposeError, Read, Stopped};
+use lovebird::status::Stopped;
+use lovebird::{Node, ProposeError, Read};
 use lovebird_core::format::identity::RaftId;
 use lovebird_storage::disk::{Call, Fault};
 use lovebird_storage::{Disk, LogOptions, MemoryDisk};

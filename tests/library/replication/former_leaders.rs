@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use lovebird::{Read, Role};
+use lovebird::Read;
+use lovebird::status::Role;
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::ports::log_store::Vote;

@@ -4,7 +4,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lovebird::settings::Config;
-use lovebird::{Client, GroupId, Read, Status};
+use lovebird::shards::GroupId;
+use lovebird::status::Status;
+use lovebird::{Client, Read};
 use lovebird_tests::in_memory::{
     Cluster, HookedSum, LONG, ServiceCall, SnapshotFormat, operator, steady, until,
 };

@@ -3,8 +3,8 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use lovebird::Event;
 use lovebird::settings::Config;
+use lovebird::subscriptions::Event;
 use lovebird_tests::in_memory::{Cluster, LONG, Sizes, Sum, quick, until, without_timers};
 use lovebird_tests::network::{Fault, faulty_network};
 use tokio::time::Instant;

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use lovebird::Read;
 use lovebird::settings::Config;
-use lovebird::{Read, Role};
+use lovebird::status::Role;
 use tokio::time::{Instant, sleep, timeout};
 
 use lovebird_tests::in_memory::{Cluster, LONG, Sizes, Sum, increment, until};

@@ -26,10 +26,15 @@ fn slow_to_restore(_node: u64) -> HookedSum {
 async fn a_follower_that_needs_a_snapshot_catches_up_under_load() {
     catch_up_under_load(None).await;
     // The follower gets the oldest snapshot of this history, which expires while the follower restores it.
-    catch_up_under_load(Some(lovebird::Keep { time: Duration::MAX, bytes: u64::MAX, records: 2000 })).await;
+    catch_up_under_load(Some(lovebird::settings::Keep {
+        time: Duration::MAX,
+        bytes: u64::MAX,
+        records: 2000,
+    }))
+    .await;
 }
 
-async fn catch_up_under_load(keep: Option<lovebird::Keep>) {
+async fn catch_up_under_load(keep: Option<lovebird::settings::Keep>) {
     let options = Config { snapshot_records: 200, keep_records: 20, keep, ..quick() };
     let mut cluster = Cluster::start_with(3, options, slow_to_restore).await;
     let leader = cluster.leader().await;

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lovebird::{Client, Node, NodeBuilder, Read, SubscribeError, connect, operate};
+use lovebird::subscriptions::SubscribeError;
+use lovebird::{Client, Node, NodeBuilder, Read, connect, operate};
 use lovebird_core::format::identity::ClusterId;
 use lovebird_core::service::Model;
 use lovebird_storage::rescue::{Import, import, rescue};

@@ -10,7 +10,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lovebird::clients::Key;
 use lovebird::embed::NodeHandle;
-use lovebird::{Health, Node, OnceKey, Read};
+use lovebird::status::Health;
+use lovebird::{Node, OnceKey, Read};
 use lovebird_tests::in_memory::{HookedSum, LONG, Sum};
 use tokio::runtime::Runtime;
 

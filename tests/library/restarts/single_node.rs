@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use lovebird::services::Model;
 use lovebird::settings::Config;
-use lovebird::{Model, Node, NodeBuilder, Read};
+use lovebird::{Node, NodeBuilder, Read};
 use lovebird_core::node::Parts;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::{

@@ -6,7 +6,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use lovebird::settings::Config;
-use lovebird::{Client, Read, Stopped};
+use lovebird::status::Stopped;
+use lovebird::{Client, Read};
 
 use lovebird_tests::in_memory::{Cluster, HookedSum, LONG, ServiceCall, steady, stop_reason};
 

@@ -5,7 +5,9 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::future::select_all;
 use lovebird::settings::Config;
-use lovebird::{Client, Context, Event, Primary, PrimaryBackup, Read, Service, StateMachine, Stopped};
+use lovebird::status::Stopped;
+use lovebird::subscriptions::Event;
+use lovebird::{Client, Context, Primary, PrimaryBackup, Read, Service, StateMachine};
 use lovebird_tests::in_memory::{ALL, Cluster, Gate, quick, restart_all, steady, stop_reason, until};
 use serde::{Deserialize, Serialize};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{FutureExt, StreamExt, stream};
-use lovebird::Stopped;
+use lovebird::status::Stopped;
 use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::format::query_batch::push_query;
 use lovebird_core::format::record::{Number, push_record};

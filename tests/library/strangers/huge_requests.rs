@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
+use lovebird::limits::Limits;
 use lovebird::settings::Config;
-use lovebird::{Client, Limits, Read};
+use lovebird::{Client, Read};
 use lovebird_core::format::record::{Number, push_record};
 use lovebird_core::ports::transport::*;
 use tokio::time::Instant;
@@ -84,7 +85,7 @@ async fn a_million_parts_in_one_message_of_queries_block_nobody() {
 
 #[tokio::test(start_paused = true)]
 async fn queries_that_wait_for_ever_leave_room_for_other_clients() {
-    let limits = Limits { held_bytes: 64 << 20, ..Limits::default() };
+    let limits = Limits::default().with_held_bytes(64 << 20);
     let mut cluster = Cluster::start_with(1, Config { limits, ..quick() }, Sum::for_node).await;
     let client = cluster.client_at("client", &[1]);
     // A new cluster of one node takes a moment to form.

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use lovebird::settings::Config;
-use lovebird::{Event, SubscribeError};
+use lovebird::subscriptions::{Event, SubscribeError};
 use lovebird_tests::in_memory::{ALL, Sum, increment, quick, steady, three_nodes, until};
 
 /// Returns the log indexes of the next `count` events and checks their contents. An event is a record or a whole state.
-async fn follow(subscription: &mut lovebird::Subscription<Sum>, count: usize) -> Vec<u64> {
+async fn follow(subscription: &mut lovebird::subscriptions::Subscription<Sum>, count: usize) -> Vec<u64> {
     let mut indexes = Vec::new();
     for _ in 0..count {
         match subscription.next().await.unwrap() {

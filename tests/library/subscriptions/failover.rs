@@ -1,6 +1,7 @@
 //! A subscriber must not stay on a node that gets no new records.
 
-use lovebird::{Event, Read};
+use lovebird::Read;
+use lovebird::subscriptions::Event;
 use tokio::time::timeout;
 
 use lovebird_tests::in_memory::{

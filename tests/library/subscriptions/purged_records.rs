@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use lovebird::settings::Config;
-use lovebird::{Client, Event, Service, SubscribeError};
+use lovebird::subscriptions::{Event, SubscribeError};
+use lovebird::{Client, Service};
 use lovebird_transport::MemoryNetwork;
 use tokio::time::timeout;
 

@@ -1,6 +1,6 @@
 //! A subscriber whose build cannot read the state gets neither a wrong state nor a gap.
 
-use lovebird::{Event, SubscribeError};
+use lovebird::subscriptions::{Event, SubscribeError};
 use lovebird_tests::in_memory::{Cluster, HookedSnapshot, HookedSum};
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,7 @@
 //! Batches are split by key, and each item has its own outcome.
 
-use lovebird::{Cause, Keyed, ProposeError, Read};
+use lovebird::clients::Cause;
+use lovebird::{Keyed, ProposeError, Read};
 use lovebird_tests::services::counts::{Click, click};
 
 use super::*;

@@ -8,9 +8,12 @@ mod shortfalls;
 use std::ops::Range;
 use std::time::Duration;
 
+use lovebird::Client;
 use lovebird::settings::Config;
+use lovebird::shards::GroupId;
+use lovebird::status::Status;
+use lovebird::subscriptions::Event;
 use lovebird::topics::{Retention, Topic};
-use lovebird::{Client, Event, GroupId, Status};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_tests::in_memory::{LONG, Sum};
 use tokio::time::{sleep, timeout};

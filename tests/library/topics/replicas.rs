@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use lovebird::Change;
+use lovebird::operations::Change;
 use lovebird_storage::Disk;
 use lovebird_tests::in_memory::ALL;
 

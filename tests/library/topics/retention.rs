@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use lovebird::feeds::{FeedOperator, LiveFeeds, commands};
-use lovebird::{Keep, SubscribeError};
+use lovebird::settings::Keep;
+use lovebird::subscriptions::SubscribeError;
 use lovebird_storage::Disk;
 use lovebird_tests::in_memory::restart_all;
 

@@ -2,7 +2,8 @@
 
 use std::time::SystemTime;
 
-use lovebird::{Context, Model, Service, StateMachine};
+use lovebird::services::Model;
+use lovebird::{Context, Service, StateMachine};
 use lovebird_core::service::Erased;
 use serde::{Deserialize, Serialize};
 

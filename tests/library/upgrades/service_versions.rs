@@ -4,11 +4,12 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lovebird::clients::{Cause, ClientOptions};
+use lovebird::operations::{Change, Standing};
 use lovebird::security::{Action, Caller, Denied};
 use lovebird::settings::Config;
-use lovebird::{
-    Cause, Change, Client, ClientOptions, OnceKey, ProposeError, Read, Standing, Stopped, Versions,
-};
+use lovebird::status::{Stopped, Versions};
+use lovebird::{Client, OnceKey, ProposeError, Read};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::transport::{Transport, TransportError, calls};
 use lovebird_tests::in_memory::{ALL, Cluster, quick, steady, stop_reason, until};

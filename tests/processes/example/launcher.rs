@@ -125,7 +125,7 @@ fn the_launcher_passes_the_groups_to_its_nodes() {
     for (at, node) in launched.nodes.iter().enumerate() {
         assert_eq!(launched.value(at, "x?"), 5);
         assert_eq!(node.get("/status").unwrap().body["groups"].as_array().unwrap().len(), 1);
-        let log = node.get(&format!("/log?group={}", lovebird::group_of(b"x", 3))).unwrap();
+        let log = node.get(&format!("/log?group={}", lovebird::shards::group_of(b"x", 3))).unwrap();
         assert_eq!(log.body[0]["text"], "x+=5", "{log:?}");
     }
     launched.launcher.terminate();

@@ -18,6 +18,9 @@ from pathlib import Path
 
 from built import ROOT, Built, crate_of, read_toml
 
+# These names, in a path from the root of `lovebird` or in a list of imports from there.
+IN_ROOT = r"(\blovebird::|\blovebird::\{{(?:[^;{{}}]*[ ,\n])?)({})\b"
+
 # The upgrade steps: the words by which the changelog names a step, a pattern, and its replacement.
 STEPS = [
     ('version = "0.3"', r'(?m)^(lovebird[\w-]* = .*version = )"0\.2[.\d]*"', r'\1"0.3"'),
@@ -25,6 +28,13 @@ STEPS = [
     ("allow_feeds", r"\s*\.allow_feeds\(\)", ""),
     ("allow_jobs", r"\s*\.allow_jobs\(\)", ""),
     ("Server::compatible", r"\s*\.compatible\([^()]*\)", ""),
+    ("subscriptions::Event", IN_ROOT.format("Event|Logged|SubscribeError|Subscription"), r"\1subscriptions::\2"),
+    ("clients::Key", IN_ROOT.format("Key"), r"\1clients::\2"),
+    ("services::NoService", IN_ROOT.format("NoService"), r"\1services::\2"),
+    ("reshape::OwnedKeys", IN_ROOT.format("MemorySnapshot|OwnedKeys"), r"\1reshape::\2"),
+    ("operations::Standing", IN_ROOT.format("Standing"), r"\1operations::\2"),
+    ("status::Health", IN_ROOT.format("Health"), r"\1status::\2"),
+    ("store::Room", IN_ROOT.format("Room"), r"\1store::\2"),
 ]
 
 # A block that is marked `ignore` is no doctest. The guide quotes most of those from examples or these files.
@@ -52,7 +62,9 @@ def extract(commit: str, release: Path) -> None:
         if file.suffix in (".rs", ".md", ".toml"):
             text = file.read_text()
             for _, pattern, replacement in STEPS:
-                text = re.sub(pattern, replacement, text)
+                # One list of imports may need the same step several times.
+                while (changed := re.sub(pattern, replacement, text)) != text:
+                    text = changed
             file.write_text(text)
 
 

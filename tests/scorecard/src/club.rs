@@ -112,7 +112,7 @@ impl StateMachine for Club {
 }
 
 pub(crate) fn workload(mistake: Mistake) -> Workload<Club> {
-    let make = move |group: &lovebird::Group| Club {
+    let make = move |group: &lovebird::shards::Group| Club {
         mistake,
         register: Register { shard: group.number, ..Register::default() },
     };

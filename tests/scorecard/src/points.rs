@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lovebird::check::{HasState, Need, Rng, Workload};
+use lovebird::reshape::MemorySnapshot;
 use lovebird::store::Result;
-use lovebird::{Context, DiskStateMachine, Keyed, MemorySnapshot, OnDisk, StateMachine};
+use lovebird::{Context, DiskStateMachine, Keyed, OnDisk, StateMachine};
 use lovebird_sqlite::{SqliteStore, Transaction, View};
 use serde::{Deserialize, Serialize};
 

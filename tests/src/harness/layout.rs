@@ -50,7 +50,7 @@ impl Layout {
 
     /// The number of the log that holds this variable, from 0.
     pub fn group_of(self, variable: &str) -> usize {
-        lovebird::group_of(variable.as_bytes(), self.groups() as u32) as usize
+        lovebird::shards::group_of(variable.as_bytes(), self.groups() as u32) as usize
     }
 
     /// A variable in this group whose name begins with `prefix`.

@@ -7,9 +7,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crate::in_memory::Cluster;
 use lovebird::feeds::{Batch, Cursor, Sink, SinkError, SourceId, commands};
 use lovebird::jobs::{JobVersion, Join, Windows};
+use lovebird::services::NoService;
 use lovebird::tables::{Change, Table, TableClient, changes};
 use lovebird::topics::{Retention, Topic};
-use lovebird::{Context, GroupClient, Keyed, NoService, StateMachine};
+use lovebird::{Context, GroupClient, Keyed, StateMachine};
 use serde::{Deserialize, Serialize};
 
 pub type Owners = Table<String, u64>;

@@ -4,7 +4,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::in_memory::{Cluster, LONG, until};
-use lovebird::{Cause, Context, FailedRecords, Operator, PrimaryBackup, ProposeError, Read, StateMachine};
+use lovebird::clients::Cause;
+use lovebird::{Context, FailedRecords, Operator, PrimaryBackup, ProposeError, Read, StateMachine};
 
 pub const POISON: u64 = 13;
 

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use lovebird::StateMachine;
 use lovebird::feeds::{FeedOperator, commands};
 use lovebird::jobs::{JobOperator, JobVersion, Stage};
+use lovebird::services::NoService;
 use lovebird::tables::{Step, Table, TableClient};
 use lovebird::topics::Topic;
-use lovebird::{NoService, StateMachine};
 
 use super::counts::{Click, Input, Output, Site, at, click};
 use crate::in_memory::{Cluster, restart_all};

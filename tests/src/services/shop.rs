@@ -7,8 +7,9 @@ use crate::in_memory::{Cluster, LONG};
 use lovebird::feeds::{
     Batch, Cursor, DeadLetter, Feed, FeedOperator, GroupProgress, Sink, SinkError, Source, SourceId, events,
 };
+use lovebird::subscriptions::Event;
 use lovebird::topics::{Retention, Topic};
-use lovebird::{Context, Event, GroupClient, Keyed, Operator, PrimaryBackup, Read, Service, StateMachine};
+use lovebird::{Context, GroupClient, Keyed, Operator, PrimaryBackup, Read, Service, StateMachine};
 use serde::{Deserialize, Serialize};
 
 /// Keeps the numbers that it has sold, and emits each of them.
@@ -22,7 +23,7 @@ impl Shop {
     }
 
     /// The same for further groups.
-    pub fn for_group(_group: &lovebird::Group) -> Shop {
+    pub fn for_group(_group: &lovebird::shards::Group) -> Shop {
         Shop::default()
     }
 }
@@ -70,7 +71,7 @@ impl StateMachine for Shop {
     }
 
     /// Each number must have been sold alone.
-    fn retain_keys(&mut self, keys: &lovebird::OwnedKeys) -> lovebird::store::Result<()> {
+    fn retain_keys(&mut self, keys: &lovebird::reshape::OwnedKeys) -> lovebird::store::Result<()> {
         self.0.retain(|number| keys.contains(sell([*number]).key));
         Ok(())
     }

@@ -21,7 +21,7 @@ impl Sum {
     }
 
     /// The same for further groups.
-    pub fn for_group(_group: &lovebird::Group) -> Sum {
+    pub fn for_group(_group: &lovebird::shards::Group) -> Sum {
         Sum::default()
     }
 }

@@ -1,6 +1,6 @@
 //! The arguments of `keys`.
 
-use lovebird::KeyBudgets;
+use lovebird::operations::KeyBudgets;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Keys {

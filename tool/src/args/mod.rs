@@ -15,8 +15,9 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand, ValueEnum};
-use lovebird::directory::MOVES_AT_ONCE;
-use lovebird::{MembershipVersion, NodeId};
+use lovebird::NodeId;
+use lovebird::operations::MembershipVersion;
+use lovebird::shards::directory::MOVES_AT_ONCE;
 use lovebird_core::format::identity::ClusterId;
 
 use crate::output::Format;

@@ -1,6 +1,6 @@
 //! Describes a rescue that joins several directories.
 
-use lovebird::GroupId;
+use lovebird::shards::GroupId;
 use lovebird_storage::rescue::{Join, JoinedGroup};
 use serde_json::json;
 

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use lovebird::GroupId;
-use lovebird::directory::DIRECTORY_GROUP;
+use lovebird::shards::GroupId;
+use lovebird::shards::directory::DIRECTORY_GROUP;
 use lovebird_core::node::groups::read_directory;
 use lovebird_storage::ReadOnlyDisk;
 use lovebird_storage::rescue::{Comparison, GroupComparison, Standing, StoredHistory};

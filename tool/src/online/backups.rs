@@ -16,7 +16,8 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use lovebird::{ClusterInfo, Health, OperatorError, Report, Role};
+use lovebird::operations::OperatorError;
+use lovebird::status::{ClusterInfo, Health, Report, Role};
 use lovebird_backup::{Error, rfc3339};
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::calls::Retained;

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use lovebird::{CatchingUp, Change, MembershipVersion, NodeId, OperatorError, Standing, Status};
+use lovebird::NodeId;
+use lovebird::operations::{CatchingUp, Change, MembershipVersion, OperatorError, Standing};
+use lovebird::status::Status;
 use serde_json::{Map, Value, json};
 
 use super::Cluster;
@@ -177,7 +179,7 @@ fn progress(catching_up: &CatchingUp) -> Answer {
 
 #[cfg(test)]
 mod tests {
-    use lovebird::{FollowerProgress, SnapshotProgress};
+    use lovebird::status::{FollowerProgress, SnapshotProgress};
 
     use super::*;
 

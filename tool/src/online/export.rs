@@ -4,7 +4,8 @@ use std::cell::Cell;
 use std::path::Path;
 use std::time::Duration;
 
-use lovebird::{Export, Operator, OperatorError};
+use lovebird::Operator;
+use lovebird::operations::{Export, OperatorError};
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::calls::Retained;
 use serde_json::json;

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use lovebird::{NodeId, Operator, OperatorError, Status};
+use lovebird::operations::OperatorError;
+use lovebird::status::Status;
+use lovebird::{NodeId, Operator};
 use lovebird_core::ports::transport::{HistoryReply, Question};
 use serde_json::{Value, json};
 

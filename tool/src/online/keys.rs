@@ -1,7 +1,9 @@
 //! `keys`: shows the budgets for idempotency keys and replies, and raises them.
 
 use futures_util::{StreamExt, stream};
-use lovebird::{GroupId, KeyBudgets, KeyUsage, Operator, OperatorError};
+use lovebird::Operator;
+use lovebird::operations::{KeyBudgets, KeyUsage, OperatorError};
+use lovebird::shards::GroupId;
 use serde_json::{Value, json};
 
 use super::Cluster;

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use lovebird::{FollowerProgress, Member, NodeId, SnapshotProgress, Status};
+use lovebird::NodeId;
+use lovebird::status::{FollowerProgress, Member, SnapshotProgress, Status};
 use serde_json::{Value, json};
 
 use super::Cluster;
@@ -106,7 +107,9 @@ pub(super) fn sending(sending: SnapshotProgress) -> Value {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use lovebird::{ClockReading, ClusterInfo, MembershipVersion, Model, Role, Standing};
+    use lovebird::operations::{MembershipVersion, Standing};
+    use lovebird::services::Model;
+    use lovebird::status::{ClockReading, ClusterInfo, Role};
     use lovebird_core::format::identity::ClusterId;
     use lovebird_core::format::versions::Versions;
 

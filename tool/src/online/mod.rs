@@ -27,8 +27,10 @@ use std::sync::Arc;
 
 use clap::CommandFactory;
 use clap::error::ErrorKind;
-use lovebird::directory::DIRECTORY_GROUP;
-use lovebird::{Change, Operator, OperatorError, Status, Tls};
+use lovebird::operations::{Change, OperatorError};
+use lovebird::shards::directory::DIRECTORY_GROUP;
+use lovebird::status::Status;
+use lovebird::{Operator, Tls};
 use lovebird_transport::{GrpcTransport, Security};
 use serde_json::json;
 

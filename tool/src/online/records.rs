@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use lovebird::{GroupId, OperatorError, TransportError};
+use lovebird::clients::TransportError;
+use lovebird::operations::OperatorError;
+use lovebird::shards::GroupId;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::Transport;
 use lovebird_core::ports::transport::calls::{self, Retained};

@@ -1,6 +1,6 @@
 //! `skip`: lists the records that could not be applied, or skips one.
 
-use lovebird::{FailedRecord, OperatorError};
+use lovebird::operations::{FailedRecord, OperatorError};
 use lovebird_core::ports::transport::TransportError;
 use serde_json::json;
 

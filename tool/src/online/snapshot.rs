@@ -1,6 +1,6 @@
 //! `snapshot`: takes a snapshot on a node now.
 
-use lovebird::OperatorError;
+use lovebird::operations::OperatorError;
 use serde_json::json;
 
 use super::{Cluster, command_line};
@@ -23,6 +23,7 @@ pub(super) async fn run(cluster: &Cluster) -> Result<Answer, Failure> {
 pub(super) fn reason(error: OperatorError) -> String {
     match error {
         OperatorError::Refused(reason) | OperatorError::Unavailable(reason) => reason,
+        other => other.to_string(),
     }
 }
 

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use lovebird::{ClusterInfo, NodeId, Operator, OperatorError, Status, TransportError};
+use lovebird::clients::TransportError;
+use lovebird::operations::OperatorError;
+use lovebird::status::{ClusterInfo, Status};
+use lovebird::{NodeId, Operator};
 use serde_json::{Value, json};
 
 use super::Cluster;
@@ -79,7 +82,8 @@ async fn with_groups(cluster: &Cluster, answers: &[NodeStatus], leader: Option<&
                 let look = if overview.troubled.is_empty() { "" } else { &look };
                 (format!("This is group 0. {}{look}", overview.summary), json!(overview))
             }
-            Err(OperatorError::Refused(reason) | OperatorError::Unavailable(reason)) => {
+            Err(error) => {
+                let reason = super::snapshot::reason(error);
                 (format!("Nothing is known about further groups: {reason}."), json!({ "error": reason }))
             }
         };
@@ -273,7 +277,7 @@ fn status_json(status: &Status) -> Value {
 #[cfg(test)]
 mod tests {
     use super::super::members::tests::leader;
-    use lovebird::{ClockReading, Role};
+    use lovebird::status::{ClockReading, Role};
 
     use super::*;
 

@@ -1,7 +1,9 @@
 //! `versions`: shows the versions in force and those of each member, and sets or releases the hold.
 
 use futures_util::future::join_all;
-use lovebird::{Change, Member, NodeId, OperatorError, Status, Versions};
+use lovebird::NodeId;
+use lovebird::operations::{Change, OperatorError};
+use lovebird::status::{Member, Status, Versions};
 use lovebird_core::format::versions::NO_HOLD_YET;
 use serde_json::{Value, json};
 

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lovebird::{Directory, NodeId, ZoneMap};
+use lovebird::NodeId;
+use lovebird::operations::ZoneMap;
+use lovebird::shards::Directory;
 use serde_json::json;
 
 use crate::output::Answer;

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 
-use lovebird::settings::Config;
-use lovebird::{Audit, Context, StateMachine};
+use lovebird::settings::{Audit, Config};
+use lovebird::{Context, StateMachine};
 use lovebird_tests::harness::{Cluster, ports, program, until};
 use serde_json::json;
 
@@ -120,7 +120,7 @@ fn the_incident_of_the_guide_goes_as_it_is_written() {
 #[ignore = "slow"]
 fn a_replica_of_one_group_is_stopped_and_named() {
     let mut cluster = Cluster::start_shared(3, &["--groups", "4", "--no-repair"]);
-    let (node, group) = (at(&cluster, &[1]), format!("variables/{}", lovebird::group_of(b"x", 4)));
+    let (node, group) = (at(&cluster, &[1]), format!("variables/{}", lovebird::shards::group_of(b"x", 4)));
     cluster.propose_with_retries(1, "x+=73000001");
     cluster.propose(1, "x*=100");
     let answer = json(&format!("audit {node}"));

@@ -8,7 +8,7 @@ use lovebird_storage::{RealDisk, SnapshotDirectory, SnapshotOptions};
 use lovebird_tests::harness::{Cluster, until};
 use serde_json::Value;
 
-use crate::support::{address, at, json, run};
+use crate::support::{at, json, run};
 
 /// Adds 1 to a variable, under a key.
 fn add(cluster: &Cluster, key: &str, parameters: &str) -> (u16, Value) {

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use lovebird::{NodeBuilder, Operator, Service, operate_tls};
+use lovebird::operations::operate_tls;
+use lovebird::{NodeBuilder, Operator, Service};
 use lovebird_tests::real_node::RealNode;
 
 use crate::support::{ToolOutput, run};

@@ -4,9 +4,12 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use lovebird::clients::Key;
 use lovebird::feeds::{FeedOperator, commands};
+use lovebird::services::NoService;
+use lovebird::subscriptions::Event;
 use lovebird::topics::{Retention, Topic};
-use lovebird::{Client, Event, Key, NoService, Node, NodeBuilder, Service};
+use lovebird::{Client, Node, NodeBuilder, Service};
 use lovebird_tests::harness::process::Process;
 use lovebird_tests::harness::soak::Rng;
 use lovebird_tests::in_memory::LONG;

@@ -72,7 +72,7 @@ async fn in_many_groups(mut counter: Counter) -> Outcome<Counted> {
     let connecting = async {
         // The nodes create the groups after their first election.
         loop {
-            match lovebird::connect_groups::<Texts>(NAME, addresses, NAME).await {
+            match lovebird::shards::connect_groups::<Texts>(NAME, addresses, NAME).await {
                 Ok(groups) => return groups.with_timeout(TIMEOUT),
                 Err(_) => tokio::time::sleep(Duration::from_secs(1)).await,
             }

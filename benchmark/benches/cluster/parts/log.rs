@@ -5,7 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use lovebird::{Event, Service};
+use lovebird::Service;
+use lovebird::subscriptions::Event;
 use lovebird_benchmark::{Goal, Spread, Table, grouped};
 use tokio::task::JoinSet;
 

@@ -7,10 +7,9 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use lovebird::{
-    GroupClient, GroupId, GroupsReport, NodeBuilder, NodeId, Operator, Read, ReplicaActivity, ReplicaStatus,
-    Role, Service,
-};
+use lovebird::shards::GroupId;
+use lovebird::status::{GroupsReport, ReplicaActivity, ReplicaStatus, Role};
+use lovebird::{GroupClient, NodeBuilder, NodeId, Operator, Read, Service};
 
 use super::relay::Relays;
 use crate::meter::count_until_input_ends;
@@ -176,7 +175,7 @@ fn free_address() -> Outcome<String> {
 
 /// A node's replicas, without that of the directory.
 pub(crate) fn replicas(report: &GroupsReport) -> impl Iterator<Item = &ReplicaStatus> {
-    report.replicas.iter().filter(|replica| replica.group != lovebird::directory::DIRECTORY_GROUP)
+    report.replicas.iter().filter(|replica| replica.group != lovebird::shards::directory::DIRECTORY_GROUP)
 }
 
 /// The groups that a node leads.
@@ -214,7 +213,7 @@ impl System for GroupCluster {
     /// Ignores the target, because each group has its own leader.
     async fn connect(&self, _: Target) -> Outcome<GroupHandle> {
         Ok(GroupHandle(
-            lovebird::connect_groups(CLUSTER, &self.addresses, VALUES).await?.with_timeout(WAIT_MAX),
+            lovebird::shards::connect_groups(CLUSTER, &self.addresses, VALUES).await?.with_timeout(WAIT_MAX),
         ))
     }
 }
@@ -257,7 +256,7 @@ pub(crate) async fn run(options: GroupNodeOptions) -> Outcome<()> {
 pub(super) async fn await_groups<S: Service>(address: &str, name: &str) -> Outcome<GroupClient<S>> {
     let connecting = async {
         loop {
-            if let Ok(client) = lovebird::connect_groups(CLUSTER, [address], name).await {
+            if let Ok(client) = lovebird::shards::connect_groups(CLUSTER, [address], name).await {
                 return client;
             }
         }

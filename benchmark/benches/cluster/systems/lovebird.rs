@@ -7,7 +7,9 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use lovebird::{Caller, CallerRole, NodeBuilder, Operator, Read, Role, Status, Tls};
+use lovebird::security::{Caller, CallerRole};
+use lovebird::status::{Role, Status};
+use lovebird::{NodeBuilder, Operator, Read, Tls};
 use lovebird_tool::certificates::Authority;
 use lovebird_transport::{GrpcTransport, Security};
 use tokio::io::AsyncReadExt;

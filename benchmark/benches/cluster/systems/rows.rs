@@ -6,8 +6,9 @@ use std::process::Command;
 use std::time::Duration;
 use std::{env, fs};
 
+use lovebird::reshape::OwnedKeys;
 use lovebird::store::Result;
-use lovebird::{Context, DiskStateMachine, GroupClient, NodeBuilder, OnDisk, OwnedKeys, Read};
+use lovebird::{Context, DiskStateMachine, GroupClient, NodeBuilder, OnDisk, Read};
 use lovebird_sqlite::{SqliteStore, Transaction, View};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader};

@@ -43,7 +43,8 @@ impl RetainedTopic {
         let kafka = free_ports::<3>()?.map(|port| format!("127.0.0.1:{port}"));
         let flags = |place: usize| vec![format!("--kafka={}", kafka[place])];
         let servers = Servers::start_each(dir, NOTES, |program| Command::new(program), flags).await?;
-        let connect = || lovebird::connect_groups::<Topic<Note>>(NOTES, &servers.grpc_addresses, NOTES);
+        let connect =
+            || lovebird::shards::connect_groups::<Topic<Note>>(NOTES, &servers.grpc_addresses, NOTES);
         until("the topic exists", async || Ok(connect().await.is_ok())).await?;
         let client = connect().await?.with_timeout(WAIT_MAX).group(0);
         Ok(RetainedTopic { client, kafka_address: kafka[0].clone(), _servers: servers })

@@ -99,7 +99,7 @@ impl<S: Service> GroupClient<S> {
     }
 
     /// Looks up `name` in the directory of the cluster at `addresses`. The client finds the other nodes by itself, and follows the groups
-    /// when they move. `lovebird::connect_groups` calls this for you.
+    /// when they move. `lovebird::shards::connect_groups` calls this for you.
     ///
     /// A new cluster needs a moment to create its groups. This function waits for that, up to 30 s.
     ///

@@ -74,6 +74,7 @@ pub struct CatchingUp {
 
 /// The request was not carried out, or its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum OperatorError {
     /// The cluster refused the request. If you repeat the request, the cluster refuses it again until the reason for the refusal is gone.
     /// A call also returns this error if most of the given nodes deny access.

@@ -1,9 +1,10 @@
 //! rqlite's routes about the cluster.
 
+use lovebird::operations::Standing;
 use lovebird::serve::axum::Json;
 use lovebird::serve::axum::extract::{Query, State};
 use lovebird::serve::axum::http::StatusCode;
-use lovebird::{Health, Standing};
+use lovebird::status::Health;
 use serde_json::{Value, json};
 
 use super::{App, Options};

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use futures_util::{StreamExt, stream};
+use lovebird::Read;
 use lovebird::serve::axum::body::Body;
 use lovebird::serve::axum::extract::{FromRequest, Query, State};
 use lovebird::serve::axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
@@ -15,7 +16,7 @@ use lovebird::serve::axum::http::request::Parts;
 use lovebird::serve::axum::http::{self, StatusCode};
 use lovebird::serve::axum::response::{IntoResponse, Response};
 use lovebird::serve::{Call, Failure};
-use lovebird::{Read, Room};
+use lovebird::store::Room;
 use sha2::{Digest, Sha256};
 use tokio::sync::mpsc;
 use tokio::task::{block_in_place, spawn_blocking};

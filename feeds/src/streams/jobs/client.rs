@@ -44,7 +44,7 @@ fn unconnected(error: GroupsError) -> QueryError {
 
 impl<S: StateMachine<Query: Clone>> JobClient<S> {
     /// Takes a handle with the job's name, and its timeout: `JobClient::new(node.lazy_groups("counts"))`. In another process, use
-    /// `lovebird::lazy_groups` or `lovebird::lazy_groups_tls`.
+    /// `lovebird::shards::lazy_groups` or `lovebird::shards::lazy_groups_tls`.
     pub fn new(job: LazyGroups<Job<S>>) -> Self {
         JobClient {
             job: job.settings().0.into(),

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use lovebird::{GroupId, NodeId, Read};
+use lovebird::shards::GroupId;
+use lovebird::{NodeId, Read};
 use lovebird_core::ports::runtime;
 
 use super::{Kind, VISITOR};

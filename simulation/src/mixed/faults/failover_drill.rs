@@ -14,7 +14,8 @@ use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use lovebird::{GroupId, NodeId, Read};
+use lovebird::shards::GroupId;
+use lovebird::{NodeId, Read};
 use lovebird_core::node::Config;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::runtime::Instant;

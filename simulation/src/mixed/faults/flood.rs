@@ -6,8 +6,9 @@
 use std::time::Duration;
 
 use futures_util::future::join;
+use lovebird::NodeId;
 use lovebird::check::Need;
-use lovebird::{GroupId, NodeId};
+use lovebird::shards::GroupId;
 use lovebird_core::ports::runtime::{self, Instant};
 use tokio::sync::Notify;
 

@@ -1,6 +1,7 @@
 //! Most disks are lost for good, and the operator rescues the cluster from the others.
 
-use lovebird::{GroupId, NodeId};
+use lovebird::NodeId;
+use lovebird::shards::GroupId;
 use lovebird_core::ports::runtime;
 
 use super::{Kind, some_of};

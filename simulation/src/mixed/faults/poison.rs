@@ -11,8 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join;
+use lovebird::NodeId;
 use lovebird::check::Need;
-use lovebird::{GroupId, Model, NodeId};
+use lovebird::services::Model;
+use lovebird::shards::GroupId;
 use lovebird_core::format::versions::SURVIVAL_VERSION;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::runtime::Instant;

@@ -118,8 +118,8 @@ impl<'a> Source<'a> {
         let _connection = self.cluster.node(address);
         let node = Operator::over(&*self.cluster.transport, [address.to_owned()]).for_group(self.id);
         let failed = |error: OperatorError| match error {
-            OperatorError::Refused(reason) => Error::Refused(reason),
             OperatorError::Unavailable(reason) => Error::Unavailable(reason),
+            refused => Error::Refused(refused.to_string()),
         };
         let timeout = *lock(&self.cluster.snapshot_timeout);
         let Ok(export) = runtime::timeout(timeout, node.export_acknowledged()).await else {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lovebird::ReplicaActivity;
+use lovebird::status::ReplicaActivity;
 use lovebird_core::ports::transport::backups::Cut;
 use lovebird_core::ports::transport::{GroupsRequest, Transport, calls};
 use lovebird_tests::in_memory::{Cluster, LONG, List};

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use lovebird::Model;
+use lovebird::services::Model;
 use lovebird_core::format::identity::ClusterId;
 use lovebird_storage::rescue::{Import, import_groups, records, survey, verify_groups};
 use lovebird_storage::{Disk, MemoryDisk, ReadOnlyDisk};

@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use lovebird::operations::{Change, Standing};
 use lovebird::topics::{Retention, Topic};
-use lovebird::{
-    Change, Client, Context, FailedRecords, Node, NodeBuilder, Operator, Read, Standing, StateMachine,
-};
+use lovebird::{Client, Context, FailedRecords, Node, NodeBuilder, Operator, Read, StateMachine};
 use lovebird_backup::{Cluster, Event, Folder, Place, Settings, Until, back_up, find, follow, timelines};
 use lovebird_storage::RealDisk;
 use lovebird_tests::in_memory::{LONG, until};
@@ -169,7 +168,7 @@ impl Site {
         let mut subscription = news.subscribe(1);
         let mut headlines = Vec::new();
         for _ in 0..news.query((), Read::Linearizable).await.unwrap().answer {
-            let lovebird::Event::Record(record) = subscription.next().await.unwrap() else {
+            let lovebird::subscriptions::Event::Record(record) = subscription.next().await.unwrap() else {
                 panic!("no record")
             };
             headlines.push(record.command);

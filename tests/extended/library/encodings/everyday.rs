@@ -1,7 +1,9 @@
 use std::time::{Duration, SystemTime};
 
+use lovebird::clients::{Cause, Key};
 use lovebird::feeds::events;
-use lovebird::{Cause, Context, Data, Key, NoService, OnceKey, Primary, ProposeError, Read, Service};
+use lovebird::services::NoService;
+use lovebird::{Context, Data, OnceKey, Primary, ProposeError, Read, Service};
 use lovebird_tests::in_memory::{Cluster, restart_all};
 use serde_json::{Value, from_value, json};
 use uuid::Uuid;

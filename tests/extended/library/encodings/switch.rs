@@ -3,7 +3,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lovebird::{Client, Context, Encoding, Model, Read, Service, StateMachine};
+use lovebird::services::Model;
+use lovebird::{Client, Context, Encoding, Read, Service, StateMachine};
 use lovebird_core::service::Erased;
 use lovebird_tests::in_memory::{ALL, Cluster, LONG, restart_all, until};
 

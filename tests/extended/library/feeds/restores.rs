@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lovebird::feeds::{FIRST, FeedOperator, Start};
-use lovebird::{Event, Keyed, Node, NodeBuilder, Operator, Position, SubscribeError};
+use lovebird::subscriptions::{Event, Position, SubscribeError};
+use lovebird::{Keyed, Node, NodeBuilder, Operator};
 use lovebird_backup::back_up;
 use lovebird_core::format::directory::group_of;
 use lovebird_tests::in_memory::LONG;

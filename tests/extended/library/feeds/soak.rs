@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use lovebird::{NodeBuilder, connect_groups, operate};
+use lovebird::shards::connect_groups;
+use lovebird::{NodeBuilder, operate};
 use lovebird_tests::harness::ports;
 use lovebird_tests::harness::process::Process;
 use lovebird_tests::harness::soak::{Rng, setting};
@@ -77,14 +78,14 @@ impl Setup {
     async fn until_settled(&self, id: u64) {
         let (operator, deadline) = (operate([&self.addresses[id as usize - 1]]), Instant::now() + 2 * LONG);
         loop {
-            let is_ready = |report: lovebird::Report| {
-                report.health == lovebird::Health::Ready && report.status.voters().len() == 3
+            let is_ready = |report: lovebird::status::Report| {
+                report.health == lovebird::status::Health::Ready && report.status.voters().len() == 3
             };
-            let is_placed = |report: lovebird::GroupsReport| {
+            let is_placed = |report: lovebird::status::GroupsReport| {
                 report
                     .replicas
                     .iter()
-                    .filter(|replica| replica.group > 1 && replica.role != lovebird::Role::Learner)
+                    .filter(|replica| replica.group > 1 && replica.role != lovebird::status::Role::Learner)
                     .count()
                     == 8
                     && report.directory.is_some_and(|directory| directory.unsettled().count() == 0)

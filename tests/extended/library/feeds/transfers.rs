@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use lovebird::feeds::{FIRST, Feed, FeedOperator, InMemory, events, link_replies};
+use lovebird::services::NoService;
 use lovebird::tables::{self, TableClient};
 use lovebird::testing::Cluster;
-use lovebird::{NoService, OnDisk, Read};
+use lovebird::{OnDisk, Read};
 use lovebird_sqlite::View;
 use lovebird_tests::in_memory::LONG;
 use wallet::AnyWallet;

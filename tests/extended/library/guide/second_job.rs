@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use lovebird::feeds::commands;
 use lovebird::jobs::JobVersion;
+use lovebird::services::NoService;
 use lovebird::tables::{Step, Table, TableClient};
 use lovebird::testing::Cluster;
 use lovebird::topics::{Retention, Topic};
-use lovebird::{Context, NoService, StateMachine};
+use lovebird::{Context, StateMachine};
 
 /// Emits a page and its new count for each click.
 #[derive(Default)]

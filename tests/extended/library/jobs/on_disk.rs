@@ -5,10 +5,11 @@ use std::time::{Duration, SystemTime};
 use lovebird::check::Workload;
 use lovebird::feeds::commands;
 use lovebird::jobs::{DiskJob, DiskJoin, JobOperator, JobVersion, Late};
+use lovebird::services::NoService;
 use lovebird::store::Result;
 use lovebird::tables::{TableClient, changes};
 use lovebird::topics::{Retention, Topic};
-use lovebird::{Context, DiskStateMachine, NoService, NodeBuilder};
+use lovebird::{Context, DiskStateMachine, NodeBuilder};
 use lovebird_sqlite::{SqliteStore, Transaction, View};
 use lovebird_tests::in_memory::{restart_all, until};
 

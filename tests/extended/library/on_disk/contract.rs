@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use lovebird::settings::Config;
-use lovebird::{Audit, Client, OnceKey, QueryError, Read, Stopped};
+use lovebird::settings::{Audit, Config};
+use lovebird::status::Stopped;
+use lovebird::{Client, OnceKey, QueryError, Read};
 use lovebird_core::ports::transport::{HistoryReply, Question};
 use lovebird_tests::in_memory::{Cluster, LONG, operator, restart_all, stop_reason, until};
 use tokio::time::sleep;

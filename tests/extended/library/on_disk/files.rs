@@ -5,10 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use lovebird::operations::{KeyBudgets, remove_data};
+use lovebird::services::Model;
 use lovebird::settings::Config;
-use lovebird::{
-    KeyBudgets, Model, NodeBuilder, OnceKey, Read, Stopped, SubscribeError, operate, remove_data,
-};
+use lovebird::status::Stopped;
+use lovebird::subscriptions::SubscribeError;
+use lovebird::{NodeBuilder, OnceKey, Read, operate};
 use lovebird_core::format::identity::ClusterId;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::rescue::{Join, import, rescue, survey};

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use lovebird::settings::Config;
+use lovebird::status::Stopped;
 use lovebird::store::Store;
-use lovebird::{Read, Stopped, operate};
+use lovebird::{Read, operate};
 use lovebird_core::format::identity::ClusterId;
 use lovebird_sqlite::SqliteStore;
 use lovebird_storage::rescue::{rescue, survey};

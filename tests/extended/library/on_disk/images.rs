@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use lovebird::feeds::{FIRST, FeedOperator, events};
+use lovebird::operations::{Change, Standing};
 use lovebird::settings::Config;
-use lovebird::{Arrangement, Change, Standing};
+use lovebird::shards::Arrangement;
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::node::formation::IfEmpty;

@@ -4,7 +4,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, SystemTime};
 
 use lovebird::check::Reshaping;
-use lovebird::{Context, OwnedKeys, StateMachine, store};
+use lovebird::reshape::OwnedKeys;
+use lovebird::{Context, StateMachine, store};
 use wallet::in_memory::Wallet;
 use wallet::workload::NAMES;
 use wallet::{Balance, Command, Reply};

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use lovebird::{Caller, NoService, NodeBuilder, OnDisk};
+use lovebird::security::Caller;
+use lovebird::services::NoService;
+use lovebird::{NodeBuilder, OnDisk};
 use lovebird_kafka::{Offsets, Port, events};
 use lovebird_tests::in_memory::LONG;
 use wallet::{Payment, WALLETS, on_sqlite};

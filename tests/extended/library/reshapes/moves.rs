@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use lovebird::directory::FEEDS_NAME;
 use lovebird::feeds::{FIRST, FeedOperator, InMemory, Start, events};
+use lovebird::shards::directory::FEEDS_NAME;
 use lovebird::tables::{DiskTable, Table, TableClient};
 use lovebird::{NodeBuilder, OnDisk, OnceKey, Read, Service};
 use lovebird_redb::RedbStore;
@@ -226,7 +226,7 @@ async fn a_table_needs_no_methods() {
     type Memory = Table<(String, u32), u64>;
     type Redb = DiskTable<(String, u32), u64, RedbStore>;
     type Sqlite = DiskTable<(String, u32), u64, SqliteStore>;
-    fn program<T: Service + Default>(count: u32) -> NodeBuilder<lovebird::NoService> {
+    fn program<T: Service + Default>(count: u32) -> NodeBuilder<lovebird::services::NoService> {
         NodeBuilder::only_groups().groups("rows", count, |_| T::default())
     }
     macro_rules! assert_rows {

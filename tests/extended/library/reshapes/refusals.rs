@@ -1,8 +1,10 @@
 //! What cannot work is refused while the old cluster serves. So is a start that would misread the data.
 
+use lovebird::NodeBuilder;
 use lovebird::feeds::{FeedOperator, events};
+use lovebird::operations::Change;
+use lovebird::services::NoService;
 use lovebird::topics::Retention;
-use lovebird::{Change, NoService, NodeBuilder};
 use wallet::{Payment, WALLETS, in_memory};
 
 use super::site::*;

@@ -1,8 +1,9 @@
 //! `Transaction::retain_rows`.
 
 use lovebird::check::Reshaping;
+use lovebird::reshape::OwnedKeys;
 use lovebird::store::Result;
-use lovebird::{Context, DiskStateMachine, OnDisk, OwnedKeys};
+use lovebird::{Context, DiskStateMachine, OnDisk};
 use lovebird_sqlite::{SqliteStore, Transaction, View};
 
 /// More keys than one pass takes.

@@ -6,8 +6,9 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use lovebird::reshape::OwnedKeys;
 use lovebird::store::{Result, Store};
-use lovebird::{Context, DiskStateMachine, OnDisk, OwnedKeys, Service};
+use lovebird::{Context, DiskStateMachine, OnDisk, Service};
 use lovebird_core::format::fence::FenceState;
 use lovebird_core::format::versions::{DRAIN_VERSION, VersionEntry, Versions};
 use lovebird_core::ports::snapshot_store::{SnapshotFile, SnapshotId, SnapshotMeta};

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lovebird::feeds::events;
-use lovebird::{Change, NoService, OnDisk, OnceKey, Read, Standing};
+use lovebird::operations::{Change, Standing};
+use lovebird::services::NoService;
+use lovebird::{OnDisk, OnceKey, Read};
 use lovebird_backup::{Cluster, back_up};
 use lovebird_tests::harness::ports;
 use lovebird_tests::in_memory::LONG;

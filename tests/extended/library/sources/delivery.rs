@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use lovebird::services::NoService;
 use lovebird::sources::RowChange;
 use lovebird::tables::TableClient;
-use lovebird::{NoService, Primary, Read};
+use lovebird::{Primary, Read};
 use lovebird_tests::in_memory::{Cluster, until};
 
 use super::queue::*;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use lovebird::NoService;
+use lovebird::services::NoService;
 use lovebird::sources::{Changes, Connector, KeyedChange, SourceError, connect};
 use lovebird::tables::{Table, TableClient};
 use lovebird_tests::in_memory::{Cluster, until};

@@ -3,9 +3,10 @@
 use std::ops::Range;
 
 use lovebird::feeds::{FeedOperator, Start};
+use lovebird::services::NoService;
 use lovebird::sources::{Changes, Connector, RowChange, SourceError, connect};
 use lovebird::tables::TableClient;
-use lovebird::{NoService, NodeBuilder, Operator};
+use lovebird::{NodeBuilder, Operator};
 use lovebird_tests::in_memory::Cluster;
 use lovebird_tests::services::counts::{self, Outside, Owners};
 use lovebird_tests::services::shop::{Shop, until_feed};

@@ -1,7 +1,8 @@
 //! A source whose target changes.
 
+use lovebird::NodeBuilder;
 use lovebird::feeds::{FeedOperator, Start};
-use lovebird::{NoService, NodeBuilder};
+use lovebird::services::NoService;
 
 use super::queue::*;
 use crate::reshapes::site::{Site, becomes};

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use lovebird::NodeBuilder;
 use lovebird::feeds::FeedOperator;
-use lovebird::{Change, NoService, NodeBuilder};
+use lovebird::operations::Change;
+use lovebird::services::NoService;
 use lovebird_feeds::sources::SOURCES_NAME;
 use lovebird_tests::in_memory::{Cluster, restart_all};
 use lovebird_tests::services::counts::Owners;

@@ -4,8 +4,9 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use lovebird::clients::Cause;
 use lovebird::tables::{Outcome, Query};
-use lovebird::{Cause, ProposeError, Read};
+use lovebird::{ProposeError, Read};
 use lovebird_tests::in_memory::restart_all;
 
 use super::*;

@@ -14,7 +14,8 @@ use std::time::{Duration, Instant};
 
 use crate::service::{Arithmetic, Command, Operator};
 use history::{History, Op, OpKind};
-use lovebird::{Client, ClientOptions, GroupClient, Primary, ProposeError, Service};
+use lovebird::clients::ClientOptions;
+use lovebird::{Client, GroupClient, Primary, ProposeError, Service};
 use lovebird_tests::harness::soak::Rng;
 use lovebird_tests::harness::{Cluster, Http, Layout, NoReply, Reply, until};
 
@@ -149,7 +150,7 @@ async fn pipelined_client<S>(addresses: Vec<String>, shared: Arc<Shared>) -> Vec
 where
     S: Service<Proposal = Command, Reply = Result<i64, String>>,
 {
-    let options = ClientOptions { timeout: REQUEST, ..ClientOptions::default() };
+    let options = ClientOptions::default().with_timeout(REQUEST);
     let _groups;
     let transport = lovebird_transport::GrpcTransport::new();
     // The client of each group.

@@ -64,7 +64,8 @@ fn the_log_of_a_quiet_node_shrinks_to_one_segment_and_its_spares() {
     let mut cluster = Cluster::start_shared(1, &["--groups", "8"]);
     let node = cluster.node(1);
     Runtime::new().unwrap().block_on(async {
-        let groups = lovebird::connect_groups::<Arithmetic>(&node.cluster, [&node.raft], "variables").await;
+        let groups =
+            lovebird::shards::connect_groups::<Arithmetic>(&node.cluster, [&node.raft], "variables").await;
         let groups = groups.unwrap().with_timeout(LONG);
         for number in 0..600 {
             let command = Command { name: "x".repeat(512 << 10), operator: Operator::Add, operand: 1 };

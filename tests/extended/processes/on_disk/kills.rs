@@ -166,7 +166,7 @@ fn survives_kills(store: &str) {
     let nodes: Vec<Http> = cluster.nodes.iter().map(|node| node.http.clone()).collect();
     let two_in = |group| {
         let names = (0..).map(|number| format!("account-{number}"));
-        names.filter(move |name| lovebird::group_of(name.as_bytes(), groups.max(1)) == group).take(2)
+        names.filter(move |name| lovebird::shards::group_of(name.as_bytes(), groups.max(1)) == group).take(2)
     };
     let accounts: Vec<_> = (0..groups.max(1)).flat_map(two_in).map(Account::new).collect();
     // Large entries make an import long enough to be hit.

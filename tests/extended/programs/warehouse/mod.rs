@@ -6,11 +6,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use lovebird::Keyed;
 use lovebird::feeds::{FIRST, commands, events, link_replies};
 use lovebird::serve::{CommandLine, Server, clap};
+use lovebird::services::NoService;
 use lovebird::tables::{Table, changes};
 use lovebird::topics::{Retention, Topic};
-use lovebird::{Keyed, NoService};
 use lovebird_postgres::tokio_postgres::{NoTls, connect};
 use lovebird_postgres::{Load, Postgres, params};
 use schemars::JsonSchema;

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::select_all;
-use lovebird::{ProposeError, Read, Stopped};
+use lovebird::status::Stopped;
+use lovebird::{ProposeError, Read};
 use lovebird_core::node::formation::IfEmpty;
 
 use lovebird_tests::in_memory::{ALL, Cluster, HookedSum, ServiceCall, quick, stop_reason, until};

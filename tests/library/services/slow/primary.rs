@@ -5,8 +5,9 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::{join_all, ready};
 use futures_util::stream::FuturesUnordered;
+use lovebird::clients::ClientOptions;
 use lovebird::settings::Config;
-use lovebird::{ClientOptions, Primary, ProposeError};
+use lovebird::{Primary, ProposeError};
 
 use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, ServiceCall, quick, rest, steady};
 

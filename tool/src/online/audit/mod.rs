@@ -12,8 +12,11 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use lovebird::directory::DIRECTORY_GROUP;
-use lovebird::{Divergence, GroupId, NodeId, Operator, OperatorError};
+use lovebird::operations::OperatorError;
+use lovebird::shards::GroupId;
+use lovebird::shards::directory::DIRECTORY_GROUP;
+use lovebird::status::Divergence;
+use lovebird::{NodeId, Operator};
 use lovebird_core::ports::transport::{HistoryReply, Question};
 
 use super::Cluster;

@@ -5,7 +5,9 @@ use std::sync::{Mutex, PoisonError};
 
 use futures_util::future::try_join_all;
 use lovebird::history::difference;
-use lovebird::{NodeId, Operator, OperatorError, Status};
+use lovebird::operations::OperatorError;
+use lovebird::status::Status;
+use lovebird::{NodeId, Operator};
 use lovebird_core::ports::transport::{HistoryReply, Question, RecordText};
 use serde_json::json;
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use lovebird::{Divergence, NodeId};
+use lovebird::NodeId;
+use lovebird::status::Divergence;
 use lovebird_core::ports::transport::RecordText;
 use serde_json::{Value, json};
 

@@ -1,7 +1,9 @@
 //! `groups create`, `groups limit`, `groups recreate` and `transfer --group`.
 
-use lovebird::directory::Name;
-use lovebird::{Arrangement, GroupId, GroupLimits, NodeId, OperatorError};
+use lovebird::NodeId;
+use lovebird::operations::OperatorError;
+use lovebird::shards::directory::Name;
+use lovebird::shards::{Arrangement, GroupId, GroupLimits};
 use lovebird_core::format::directory::LimitChange;
 use serde_json::{Value, json};
 

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use lovebird::NodeId;
 use lovebird::feeds::{FeedOperator, FeedStatus, Kind, Mode};
-use lovebird::{NodeId, OperatorError};
+use lovebird::operations::OperatorError;
 use serde_json::json;
 
 use super::arrange::done;

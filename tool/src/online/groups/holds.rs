@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use futures_util::{StreamExt, stream};
-use lovebird::{Change, GroupId, OperatorError, Status};
+use lovebird::operations::{Change, OperatorError};
+use lovebird::shards::GroupId;
+use lovebird::status::Status;
 use serde_json::json;
 
 use super::map::{GroupMap, GroupState};

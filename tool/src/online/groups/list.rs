@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use lovebird::directory::{DIRECTORY_GROUP, Name};
-use lovebird::{GroupLimits, NodeId, OperatorError};
+use lovebird::NodeId;
+use lovebird::operations::OperatorError;
+use lovebird::shards::GroupLimits;
+use lovebird::shards::directory::{DIRECTORY_GROUP, Name};
 use lovebird_core::format::directory::is_on_disk;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -220,7 +222,7 @@ fn group_row(row: &GroupRow) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use lovebird::ReplicaActivity;
+    use lovebird::status::ReplicaActivity;
 
     use super::super::map::tests::{quiet_map, replica};
     use super::*;

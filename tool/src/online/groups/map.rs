@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lovebird::directory::DIRECTORY_GROUP;
-use lovebird::{
-    Directory, GroupId, GroupsReport, NodeId, OperatorError, ReplicaActivity, ReplicaStatus, Role,
-    TransportError,
-};
+use lovebird::NodeId;
+use lovebird::clients::TransportError;
+use lovebird::operations::OperatorError;
+use lovebird::shards::directory::DIRECTORY_GROUP;
+use lovebird::shards::{Directory, GroupId};
+use lovebird::status::{GroupsReport, ReplicaActivity, ReplicaStatus, Role};
 use lovebird_core::format::directory::KAFKA_NAME;
 use lovebird_core::ports::runtime::{self, Instant};
 use serde::Serialize;
@@ -290,8 +291,9 @@ fn combine(answers: Vec<NodeAnswer>) -> Result<Option<GroupMap>, OperatorError> 
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use lovebird::directory::{ClusterNode, Name, Placement};
-    use lovebird::{GroupLimits, Model};
+    use lovebird::services::Model;
+    use lovebird::shards::GroupLimits;
+    use lovebird::shards::directory::{ClusterNode, Name, Placement};
     use lovebird_core::format::identity::RaftId;
 
     use super::*;
@@ -299,7 +301,7 @@ pub(crate) mod tests {
     /// Three nodes with `count` sleeping groups of the name `orders`. The nodes take turns to lead.
     pub(crate) fn quiet_map(count: u32) -> GroupMap {
         let (disk, leader) = (|node| RaftId::new(node, 7), |group: GroupId| u64::from(group + 1) % 3 + 1);
-        let limits = GroupLimits { commands_per_second: Some(500), ..GroupLimits::default() };
+        let limits = GroupLimits::default().with_commands_per_second(Some(500));
         let machine = "orders".to_owned();
         let name = Name { machine, model: Model::StateMachine, first: 2, count, replicas: None, limits };
         let placement = |group| {

@@ -1,6 +1,7 @@
 //! `rebalance`: spreads groups and leaders evenly over the nodes. The cluster does the work, and the tool only watches.
 
-use lovebird::{Arrangement, OperatorError};
+use lovebird::operations::OperatorError;
+use lovebird::shards::Arrangement;
 use serde_json::json;
 
 use super::arrange::done;

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use lovebird::directory::KAFKA_NAME;
-use lovebird::{GroupId, NodeId, OperatorError, ReplicaActivity};
+use lovebird::NodeId;
+use lovebird::operations::OperatorError;
+use lovebird::shards::GroupId;
+use lovebird::shards::directory::KAFKA_NAME;
+use lovebird::status::ReplicaActivity;
 
 use super::GroupMap;
 use crate::failure::Failure;

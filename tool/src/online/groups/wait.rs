@@ -1,6 +1,7 @@
 //! Changes the directory, and waits until the groups have followed.
 
-use lovebird::{Arrangement, OperatorError};
+use lovebird::operations::OperatorError;
+use lovebird::shards::Arrangement;
 use lovebird_core::ports::runtime::{self, Instant};
 
 use super::map::{GroupMap, INTERVAL};

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lovebird::{Health, NodeId, Operator, OperatorError, Report, Status, TransportError};
+use lovebird::clients::TransportError;
+use lovebird::operations::OperatorError;
+use lovebird::status::{Health, Report, Status};
+use lovebird::{NodeId, Operator};
 use lovebird_core::ports::runtime;
 
 use crate::failure::Failure;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use lovebird::{GroupId, NodeId};
+use lovebird::NodeId;
+use lovebird::shards::GroupId;
 use lovebird_core::ports::runtime::Instant;
 
 use crate::online::groups::GroupMap;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lovebird::OperatorError;
+use lovebird::operations::OperatorError;
 use lovebird_core::ports::runtime::Instant;
 use serde_json::json;
 

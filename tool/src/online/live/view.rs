@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use lovebird::feeds::FeedOperator;
-use lovebird::{Health, NodeId, Operator, Report, Role, Timings};
+use lovebird::status::{Health, Report, Role, Timings};
+use lovebird::{NodeId, Operator};
 use lovebird_core::format::drain::Stage;
 use lovebird_core::ports::runtime::{self, Instant};
 use serde::Serialize;

@@ -186,7 +186,8 @@ fn after_a_restore_a_running_client_finds_its_own_groups_or_fails() {
         |nodes: &Nodes, name| nodes.tool(&format!("groups create {name} --machine orders --count 1")).done();
     create(&nodes, "alice");
     let [orders, alice] = ["orders", "alice"].map(|name| {
-        let connecting = lovebird::connect_groups::<HookedSum>("test", [nodes.cluster.address(1)], name);
+        let connecting =
+            lovebird::shards::connect_groups::<HookedSum>("test", [nodes.cluster.address(1)], name);
         nodes.runtime.block_on(connecting).unwrap().with_timeout(WAIT_TIMEOUT).group(0)
     });
     nodes.runtime.block_on(alice.propose(5)).unwrap();

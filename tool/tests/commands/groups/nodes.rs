@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use lovebird::settings::Config;
+use lovebird::status::Health;
 use lovebird::testing::Cluster;
-use lovebird::{GroupClient, Health, Node, NodeBuilder, Read};
+use lovebird::{GroupClient, Node, NodeBuilder, Read};
 use lovebird_tests::harness::{WAIT_TIMEOUT, ports, until};
 use lovebird_tests::in_memory::{HookedSum, ServiceCall};
 use serde_json::Value;

@@ -4,8 +4,9 @@
 mod types;
 
 use futures_util::{StreamExt, stream};
+use lovebird::clients::Key;
 use lovebird::jobs::JobClient;
-use lovebird::{Key, OnceKey, Primary, Read, Tls};
+use lovebird::{OnceKey, Primary, Read, Tls};
 use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::format::link::{LinkCursor, LinkId};
 use lovebird_core::format::record::{Number, push_record};
@@ -59,7 +60,8 @@ fn a_tenant_keeps_to_its_services_and_away_from_feeds_and_jobs() {
     let nodes = [&cluster.nodes[0].raft];
     Runtime::new().unwrap().block_on(async {
         let client = async |owner, name| {
-            let groups = lovebird::connect_groups_tls::<Visits>(certificates.tls(owner), nodes, name).await;
+            let groups =
+                lovebird::shards::connect_groups_tls::<Visits>(certificates.tls(owner), nodes, name).await;
             groups.unwrap().group(0).with_timeout(WAIT_TIMEOUT)
         };
         assert_eq!(client(APP, "visits").await.propose("tea".into()).await.unwrap().reply, 2);
@@ -78,7 +80,11 @@ fn a_tenant_keeps_to_its_services_and_away_from_feeds_and_jobs() {
         }
         assert_eq!(foreign.subscribe(1).next().await.unwrap_err().http_status(), 403);
 
-        let job = JobClient::<Totals>::new(lovebird::lazy_groups_tls(certificates.tls(APP), nodes, "totals"));
+        let job = JobClient::<Totals>::new(lovebird::shards::lazy_groups_tls(
+            certificates.tls(APP),
+            nodes,
+            "totals",
+        ));
         assert_eq!(job.with_timeout(WAIT_TIMEOUT).query("tea".into()).await, Ok(0));
         let commands = [(1, Bincode::encode(&"tea".to_owned()).unwrap())];
         let linked = client(APP, "visits")

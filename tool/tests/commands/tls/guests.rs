@@ -71,7 +71,8 @@ impl Program {
     }
 
     async fn wait_until_ready(&self) {
-        until("the node is ready", || (self.node.health() == lovebird::Health::Ready).then_some(())).await;
+        until("the node is ready", || (self.node.health() == lovebird::status::Health::Ready).then_some(()))
+            .await;
     }
 }
 
@@ -106,8 +107,10 @@ async fn sell_slowly(State((node, tally)): State<Shared>) -> axum::response::Res
 async fn outlast_the_signal(State((node, tally)): State<Shared>) -> axum::response::Response<String> {
     tally.begun.fetch_add(1, Ordering::SeqCst);
     let node = node.get().unwrap();
-    until("the node has handed over", || (node.status().role == lovebird::Role::Follower).then_some(()))
-        .await;
+    until("the node has handed over", || {
+        (node.status().role == lovebird::status::Role::Follower).then_some(())
+    })
+    .await;
     sleep(Duration::from_millis(500)).await;
     let _ = node.client().propose(sell([1])).await;
     let sold = node.client().query((), Read::Linearizable).await.map(|sold| sold.answer);

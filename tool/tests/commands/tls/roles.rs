@@ -7,7 +7,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
 use futures_util::stream::{StreamExt, pending};
-use lovebird::{Arrangement, Caller, CallerRole};
+use lovebird::security::{Caller, CallerRole};
+use lovebird::shards::Arrangement;
 use lovebird_core::format::identity::{ClusterId, RaftId};
 use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::transport::*;

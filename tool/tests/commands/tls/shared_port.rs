@@ -6,8 +6,10 @@ use std::sync::Arc;
 use axum::serve::ListenerExt;
 use futures_util::stream::{StreamExt, pending};
 use lovebird::embed::{ConnectionInfo, NodeHandle, RunError, SharedPort};
-use lovebird::security::{Denied, Tenants, default_rules};
-use lovebird::{Action, Health, Limits, NodeBuilder, Read, Role};
+use lovebird::limits::Limits;
+use lovebird::security::{Action, Denied, Tenants, default_rules};
+use lovebird::status::{Health, Role};
+use lovebird::{NodeBuilder, Read};
 use lovebird_core::ports::budget::BUSY;
 use lovebird_core::ports::transport::{Endpoint, QueryOpen, Transport, TransportError};
 use lovebird_tests::in_memory::{LONG, until};
@@ -309,7 +311,7 @@ async fn a_reload_ends_the_calls_of_a_ca_that_only_the_host_still_trusts() {
 async fn a_connection_gets_only_its_share_of_the_memory() {
     let site = Site::new();
     let (socket, address) = bind().await;
-    let builder = site.builder(1, &[&address]).limits(Limits { held_bytes: 1 << 20, ..Limits::default() });
+    let builder = site.builder(1, &[&address]).limits(Limits::default().with_held_bytes(1 << 20));
     let program = site.run(Kind::Tonic, 1, socket, builder).ready().await;
     let greedy = site.connect("own/client-app", &address);
     let mut streams = Vec::new();

@@ -8,7 +8,8 @@ mod releases;
 
 use std::path::PathBuf;
 
-use lovebird::{GroupId, Role, Status};
+use lovebird::shards::GroupId;
+use lovebird::status::{Role, Status};
 use lovebird_tests::harness::{Cluster, Layout, until};
 use serde_json::Value;
 use tokio::runtime::Runtime;

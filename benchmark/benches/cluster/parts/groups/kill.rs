@@ -4,8 +4,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
+use lovebird::NodeId;
 use lovebird::settings::Config;
-use lovebird::{GroupsReport, NodeId};
+use lovebird::status::GroupsReport;
 use lovebird_benchmark::{Goal, Spread, Table, duration, grouped};
 
 use super::{check, write, write_all};

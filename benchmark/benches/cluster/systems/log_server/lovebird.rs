@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 use hyper::Request;
-use lovebird::GroupsReport;
+use lovebird::status::GroupsReport;
 use lovebird_benchmark::lock;
 
 use super::values::{VALUE_BYTES, value};

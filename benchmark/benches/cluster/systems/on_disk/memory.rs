@@ -1,6 +1,7 @@
 //! Lets a node whose state is in memory follow the same orders. An insert replaces the value of a key, and each applied command counts as a row.
 
-use lovebird::{Client, Node, Role};
+use lovebird::status::Role;
+use lovebird::{Client, Node};
 
 use super::orders::LocalNode;
 use crate::service::{Put, Values};

@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use lovebird::{Client, Node, NodeBuilder, NodeId, OnDisk, Read, Role, Service};
+use lovebird::status::Role;
+use lovebird::{Client, Node, NodeBuilder, NodeId, OnDisk, Read, Service};
 
 use super::cluster::{FOUNDERS, WAIT_MAX};
 use super::memory::{InMemory, MEMORY};

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lovebird::GroupId;
+use lovebird::shards::GroupId;
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_storage::snapshot::inspect::verify_store;
 use lovebird_storage::synced::{redb, sqlite};
