@@ -269,7 +269,7 @@ async fn a_leader_that_has_agreed_and_then_starts_from_an_older_fetched_snapshot
 #[ignore = "slow"]
 async fn a_start_from_a_fetched_snapshot_makes_a_copy_for_all_records_in_the_log() {
     let options = Config { keep_records: 1000, ..options() };
-    let (mut cluster, probes) = start(3, options).await;
+    let (mut cluster, probes) = start(3, options.clone()).await;
     cluster.config = Config { audit: Audit::Off, snapshot_fetch_timeout: Some(LONG), ..options.clone() };
     cluster.kill(1).await;
     cluster.restart(1).await;
