@@ -7,10 +7,10 @@ use lovebird_core::format::identity::ClusterId;
 use lovebird_core::format::versions::LIBRARY_VERSION;
 use lovebird_core::service::detached::{Content, Detached, Place};
 use lovebird_core::service::encoding::Values;
+use lovebird_core::service::reshaping::OwnedKeys;
 use lovebird_core::service::{Erased, Model};
 
 use super::engine::scratch;
-use crate::reshape::OwnedKeys;
 use crate::shards::group_of;
 use crate::status::Versions;
 use crate::{Keyed, Service};

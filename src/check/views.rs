@@ -9,13 +9,13 @@ use std::time::SystemTime;
 use lovebird_core::format::reply::replies;
 use lovebird_core::service::detached::Content;
 use lovebird_core::service::encoding::Values;
+use lovebird_core::service::reshaping::OwnedKeys;
 use lovebird_feeds::offline::decode_value;
 
 use super::HasState;
 use super::engine::{Logged, Look, time_of};
 use super::values::{decode_answer, decode_event, downcast, encode_query};
 use crate::Data;
-use crate::reshape::OwnedKeys;
 use crate::shards::Group;
 
 /// One record of a group's log, with what it has caused.

@@ -31,7 +31,7 @@ struct SumSnapshot(u64);
 fn blocks(seed: u64) -> impl Iterator<Item = [u8; 4096]> {
     let mut state = seed.wrapping_mul(2).wrapping_add(1);
     let mut pool = vec![[0_u8; 4096]; 64];
-    for word in pool.as_flattened_mut().chunks_exact_mut(8) {
+    for word in pool.as_flattened_mut().as_chunks_mut::<8>().0 {
         state ^= state << 13;
         state ^= state >> 7;
         state ^= state << 17;

@@ -181,8 +181,7 @@ async fn create_the_fixture() {
     // The backup comes last, because its snapshots would leave no records to replay in the directory.
     start(&mut machine).await;
     let backups = tempfile::tempdir().unwrap();
-    let mut tool =
-        Command::new(std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("lovebird"));
+    let mut tool = Command::new(lovebird_tests::harness::program::tool());
     tool.args(["export", "--node", &machine.address(), "--out"]).arg(backups.path());
     assert!(tokio::task::spawn_blocking(move || tool.status()).await.unwrap().unwrap().success());
     unpack(&files(backups.path())[0], &fixture("backup"));

@@ -221,7 +221,7 @@ impl Sleeper {
     /// leader asks the other voters in turn.
     async fn repeat_transfer(&self) {
         let Instance { consensus, identity, .. } = &*self.instance;
-        for turn in 0_usize.. {
+        for turn in 0..usize::MAX {
             self.patience().sleep(self.election * 2).await;
             let mut voters = consensus.membership().voters.pop().unwrap_or_default();
             voters.retain(|id| *id != identity.id && self.up_since(*id).is_some());

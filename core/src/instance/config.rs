@@ -228,8 +228,6 @@ impl Config {
         let name_problem = |name: &Option<String>| check_name(name.as_ref()?, 1, None).err();
         Some(if self.cluster.is_empty() {
             "the cluster has no name: set one".to_owned()
-        } else if self.data_dir.as_os_str().is_empty() {
-            "the node has no data directory: set one".to_owned()
         } else if !self.joins() && !self.members.contains_key(&id) {
             format!(
                 "node {id} is missing from its list of initial members: add it with its address. If the cluster runs \
@@ -314,7 +312,7 @@ mod tests {
 
     fn valid() -> Config {
         let members = [(1, "a:1".to_owned())].into();
-        Config { cluster: "c".to_owned(), id: 1, members, data_dir: "d".into(), ..Config::default() }
+        Config { cluster: "c".to_owned(), id: 1, members, ..Config::default() }
     }
 
     #[test]
@@ -323,7 +321,6 @@ mod tests {
         assert_eq!(valid().problem(), None);
         for (config, words) in [
             (Config { cluster: String::new(), ..valid() }, "no name"),
-            (Config { data_dir: PathBuf::new(), ..valid() }, "no data directory"),
             (Config { id: 2, ..valid() }, "node 2 is missing"),
             (Config { id: 0, members: [].into(), join: vec!["b:1".to_owned()], ..valid() }, "id 0"),
             (Config { id: 2, join: vec!["b:1".to_owned()], ..valid() }, "name no member but this node"),

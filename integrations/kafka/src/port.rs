@@ -154,7 +154,7 @@ impl Port {
                 return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
             }
         }
-        let host = Some(host).filter(|_| self.advertised.is_some() || !address.ip().is_unspecified());
+        let host = (self.advertised.is_some() || !address.ip().is_unspecified()).then_some(host);
         Ok(BoundPort {
             settings: self,
             socket,

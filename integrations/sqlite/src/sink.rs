@@ -81,7 +81,7 @@ impl<T> Sqlite<T> {
         }
         if let Some(clear) = self.clear.as_ref().filter(|_| batch.is_beginning) {
             let mut clear = transaction.prepare(clear)?;
-            let group = Some(batch.source.group()).filter(|_| clear.parameter_count() > 0);
+            let group = (clear.parameter_count() > 0).then(|| batch.source.group());
             clear.execute(rusqlite::params_from_iter(group))?;
         }
         for (id, item) in batch.items {

@@ -35,7 +35,7 @@ pub(super) fn apply(config: &mut Config, env: &Environment, state: &NodeState, r
         config.keep = usual.keep;
         config.audit_states_every = usual.audit_states_every;
         // Heartbeats are most of the work of a run.
-        election = Some(600).filter(|_| !has(Feature::DefaultTimeouts));
+        election = (!has(Feature::DefaultTimeouts)).then_some(600);
     }
     if env.has_diaries {
         config.audit = Config::default().audit;

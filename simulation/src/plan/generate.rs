@@ -106,7 +106,7 @@ impl Plan {
         // `pause_max` differs between runs, so some runs have many more faults than others.
         let pause_max = *rng.one_of(&[400, 1500, 4000]);
         // A quarter of the runs have only a few classes of faults.
-        let mut sparse = Some(Rng::new(seed, 9)).filter(|_| Rng::new(seed, 10).once_in(4));
+        let mut sparse = Rng::new(seed, 10).once_in(4).then(|| Rng::new(seed, 9));
         for class in CLASSES.into_iter().filter(|class| rng.coin_flip() && !omitted.contains(class)) {
             if sparse.as_mut().is_some_and(|rng| !rng.once_in(4)) {
                 continue;

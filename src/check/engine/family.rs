@@ -13,6 +13,7 @@ use lovebird_core::format::reply::{Reply, replies};
 use lovebird_core::service::Erased;
 use lovebird_core::service::detached::{Content, Detached, Outputs, Place};
 use lovebird_core::service::outline::Outline;
+use lovebird_core::service::reshaping::OwnedKeys;
 
 use super::diff::abridge;
 use super::folders::scratch;
@@ -20,7 +21,6 @@ use super::invariants::Invariant;
 use super::panics::catch;
 use super::{Finding, Kind, LeaderTask};
 use crate::check::{Need, Rng};
-use crate::reshape::OwnedKeys;
 use crate::services::Model;
 use crate::shards::Group;
 

@@ -6,12 +6,12 @@ use lovebird_core::format::identity::ClusterId;
 use lovebird_core::format::reply::{Reply, replies};
 use lovebird_core::service::detached::{Captured, Content, Detached, Outputs, Place, Saved, StateOutline};
 use lovebird_core::service::outline::Outline;
+use lovebird_core::service::reshaping::OwnedKeys;
 
 use super::family::decoded;
 use super::folders::scratch;
 use super::panics::catch;
 use super::{Family, Finding, Kind, Logged, Look, label};
-use crate::reshape::OwnedKeys;
 use crate::shards::Group;
 use crate::status::Versions;
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use lovebird_core::format::identity::ClusterId;
+use lovebird_core::service::reshaping::OwnedKeys;
 
 use super::judge::compare_values;
 use super::panics::catch;
@@ -11,7 +12,6 @@ use super::timers::different_timers;
 use super::{Definition, Family, Finding, Judge, Kind, Knowledge, Logged, Release, Types, label, states};
 use crate::check::Rng;
 use crate::check::reshaping::ROUNDING_MAX;
-use crate::reshape::OwnedKeys;
 
 /// The number of queries that compare a state before and after its move to disk.
 const QUERIES: u64 = 32;

@@ -47,7 +47,7 @@ fn write_until_killed(dir: &Path) {
             let _ = std::io::stdout().lock().write_all(format!("\ndurable {what}\n").as_bytes());
         })
     };
-    for raft_index in next.. {
+    for raft_index in next..u64::MAX {
         log.append(vec![entry(raft_index)], acknowledge(format!("entry {raft_index}"))).unwrap();
         if raft_index % 50 == 0 {
             let vote = Vote { term: raft_index, node: RaftId::new(1, 2), committed: true };

@@ -33,7 +33,7 @@ impl Snapshot for Bytewise {
     fn read(_: u32, input: &mut dyn io::Read) -> io::Result<Self> {
         let mut bytes = Vec::new();
         input.read_to_end(&mut bytes)?;
-        Ok(Bytewise(bytes.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect()))
+        Ok(Bytewise(bytes.as_chunks::<2>().0.iter().map(|pair| (pair[0], pair[1])).collect()))
     }
 }
 

@@ -253,7 +253,7 @@ async fn a_command_that_fits_on_no_node_harms_no_smaller_one() {
     for id in ALL.into_iter().filter(|id| *id != leader) {
         let troubles = cluster.node(id).endpoint().report(0).await.unwrap().troubles.concat();
         assert!(!troubles.contains("has paused"), "{troubles}");
-        has_not_refused = has_not_refused.or(Some(id).filter(|_| !troubles.contains("no room")));
+        has_not_refused = has_not_refused.or((!troubles.contains("no room")).then_some(id));
     }
     cluster.kill(has_not_refused.unwrap()).await;
     tokio::time::sleep(Duration::from_secs(3)).await;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures_util::StreamExt;
 use lovebird::clients::ClientOptions;
 use lovebird::operations::{Change, OperatorError, Standing};
@@ -13,9 +12,7 @@ use lovebird::shards::{Arrangement, GroupLimits, GroupsError};
 use lovebird::{GroupClient, NodeId, Read, StartError};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::GroupDefinition;
-use lovebird_core::ports::transport::{Endpoint, Hello, HelloReply, Pulse, Replies, Route, TransportResult};
 use lovebird_storage::Disk;
-use lovebird_tests::fake_node::FakeHandler;
 use lovebird_tests::network::{Fault, Firewall};
 use tokio::time::{Instant, sleep};
 
@@ -245,23 +242,6 @@ async fn a_power_loss_during_a_deletion_leaves_nothing_behind() {
         until_freed(&cluster).await;
         cluster.kill(1).await;
         assert!(has_crashed.load(Ordering::SeqCst), "the deletion has ended before disk call {step}");
-    }
-}
-
-/// Greets and sends pulses like the last release without deletions.
-struct OlderRelease(Arc<dyn Endpoint>);
-
-#[async_trait]
-impl FakeHandler for OlderRelease {
-    async fn hello(&self, hello: Hello) -> TransportResult<HelloReply> {
-        let mut reply = self.0.hello(hello).await?;
-        reply.versions.library = 4;
-        Ok(reply)
-    }
-
-    async fn pulses(&self, route: Route) -> TransportResult<Replies<Pulse>> {
-        let older = |pulse| Pulse { machines: vec![NAME.to_owned(), OLD.to_owned()], ..pulse };
-        Ok(self.0.pulses(route).await?.map(move |pulse| pulse.map(older)).boxed())
     }
 }
 

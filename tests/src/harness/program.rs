@@ -13,6 +13,11 @@ pub fn scheduler() -> PathBuf {
     built("scheduler", "cargo test --workspace --no-run")
 }
 
+/// The path of the tool `lovebird`. Panics if it is not built.
+pub fn tool() -> PathBuf {
+    built("lovebird", "cargo test --workspace --no-run")
+}
+
 /// The path of a link that runs this subcommand of `tests/extended/programs`. Panics if that program is not built.
 pub fn named(subcommand: &str) -> PathBuf {
     let links = built("test-program", "cargo test --workspace --no-run").with_file_name("programs");
@@ -25,9 +30,9 @@ pub fn named(subcommand: &str) -> PathBuf {
 }
 
 fn built(name: &str, command: &str) -> PathBuf {
-    // A test is at target/<profile>/deps/<test>-<hash>.
+    // Cargo keeps this file in the folder of each profile, and the tests somewhere below it.
     let test = std::env::current_exe().unwrap();
-    let program = test.parent().and_then(Path::parent).unwrap().join(name);
+    let program = test.ancestors().find(|folder| folder.join(".cargo-lock").exists()).unwrap().join(name);
     assert!(program.exists(), "{} is not built: run `{command}` with the same profile", program.display());
     program
 }

@@ -36,8 +36,8 @@ impl Operator {
     /// The call is refused while a feed reads or writes the name, or a view of the node that answers reads it.
     ///
     /// # Errors
-    /// - [`OperatorError::Refused`]: the cluster has never had this name, or the name begins with `lovebird.`. The first deletion is also
-    ///   refused during a hold, and while a member runs an older release.
+    /// - [`OperatorError::Refused`]: the cluster has never had this name, or the name begins with `lovebird.`. Or a hold keeps the
+    ///   directory below library version 5.
     /// - [`OperatorError::Unavailable`]: timed out. The name may have been deleted.
     pub async fn delete_groups(&self, name: &str) -> Result<(), OperatorError> {
         check_name(name, 1, None).map_err(OperatorError::Refused)?;

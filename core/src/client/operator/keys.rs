@@ -32,8 +32,7 @@ impl Operator {
     /// ```
     ///
     /// # Errors
-    /// - [`OperatorError::Refused`]: a budget is above 2^30 keys or 1 TiB. The switch to version 6 is also refused
-    ///   during a hold, and while a member runs an older release.
+    /// - [`OperatorError::Refused`]: a budget is above 2^30 keys or 1 TiB. Or a hold keeps the group below library version 6.
     /// - [`OperatorError::Unavailable`]: timed out. The budgets may have been raised. You can safely ask again.
     pub async fn raise_key_budgets(&self, budgets: KeyBudgets) -> Result<KeyBudgets, OperatorError> {
         self.insist(|node| calls::raise_key_budgets(node, self.group, budgets)).await

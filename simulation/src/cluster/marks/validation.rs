@@ -11,13 +11,13 @@ use crate::plan::Plan;
 pub(crate) enum InvalidFault {
     UnknownMark { mark: String, closest: &'static str },
     UnknownAddress { mark: String, address: u64 },
-    UnknownZone,
+    ZoneOutOfRange,
 }
 
 impl fmt::Display for InvalidFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            InvalidFault::UnknownZone => {
+            InvalidFault::ZoneOutOfRange => {
                 write!(f, "`leader_zone` must be a position in `zones`, counted from 0")
             }
             InvalidFault::UnknownMark { mark, closest } => write!(
@@ -37,7 +37,7 @@ impl std::error::Error for InvalidFault {}
 /// Checks that the marks, nodes and clients of a plan's faults exist, and its preferred zone.
 pub(crate) fn check_faults(plan: &Plan) -> Result<(), InvalidFault> {
     if plan.leader_zone.is_some_and(|zone| zone >= plan.zones.len()) {
-        return Err(InvalidFault::UnknownZone);
+        return Err(InvalidFault::ZoneOutOfRange);
     }
     let nodes = plan.all_nodes();
     let clients = plan.client_addresses();

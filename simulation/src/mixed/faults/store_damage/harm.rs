@@ -176,7 +176,7 @@ impl SectorHarm {
 
 /// The offset at which the current frames of a write-ahead log end. Frames from an earlier use have another salt than its header.
 fn end_of_frames(wal: &[u8]) -> usize {
-    let frames = wal.get(WAL_HEADER_BYTES..).unwrap_or_default().chunks_exact(FRAME_BYTES);
+    let frames = wal.get(WAL_HEADER_BYTES..).unwrap_or_default().as_chunks::<FRAME_BYTES>().0.iter();
     WAL_HEADER_BYTES + FRAME_BYTES * frames.take_while(|frame| frame[8..16] == wal[16..24]).count()
 }
 
