@@ -93,11 +93,12 @@ impl Settings {
 
     async fn start_here(self, wanted: Weak<()>) -> Result<AnyNode, StartError> {
         let Settings { mut config, mut program, access, port, joining, keys, groups, jobs, .. } = self;
+        joining.configure(&mut config)?;
+        config.check()?;
         // On a disk in memory, the empty path is the root. On a real one, it would be the working directory.
         if config.data_dir.as_os_str().is_empty() {
             return Err(StartError::Config("the node has no data directory: set one".to_owned()));
         }
-        joining.configure(&mut config)?;
         if let Some(keys) = keys {
             keys.configure(&mut config)?;
         }

@@ -97,7 +97,7 @@ fn builder(flags: Flags) -> NodeBuilder<NoService> {
         .data_dir(flags.data)
         .election_timeout(Duration::from_millis(flags.election_ms))
         .keep_records(flags.keep_records);
-    if flags.no_repair { builder } else { builder.repair_automatically() }
+    if flags.no_repair { builder.no_repair() } else { builder }
 }
 
 #[tokio::main]

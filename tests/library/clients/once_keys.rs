@@ -78,7 +78,8 @@ async fn a_name_continues_in_a_group_in_which_it_has_expired() {
 
 #[tokio::test(start_paused = true)]
 async fn only_a_key_that_waits_for_a_version_speaks_of_releases() {
-    let mut cluster = Cluster::start_with(3, steady(), Sum::for_node).await;
+    let older = lovebird::settings::Config { library_version: 2, ..steady() };
+    let mut cluster = Cluster::start_with(3, older, Sum::for_node).await;
     let followers = cluster.others(cluster.leader().await);
     let client = cluster.client();
     client.propose(1).await.unwrap();
@@ -93,7 +94,12 @@ async fn only_a_key_that_waits_for_a_version_speaks_of_releases() {
         let error = failure(timeout_ms).await;
         assert!(error.contains("all its members must run a release that has it, and answer"), "{error}");
     }
-    cluster.restart(followers[0]).await;
+    cluster.kill_all().await;
+    cluster.config = steady();
+    for id in cluster.ids() {
+        cluster.restart(id).await;
+    }
+    let followers = cluster.others(cluster.leader().await);
     add(&client, &OnceKey::plain("first")).await;
 
     for follower in followers {

@@ -239,13 +239,13 @@ async fn a_command_with_an_expired_name_fails_and_is_never_executed_twice() {
     for from in ["client", "another"] {
         let client = cluster.client_with(from, &ALL, options);
         let error = client.propose_as(&key("alice", 1), 1).await.unwrap_err();
-        assert!(matches!(error, ProposeError::Expired { .. }), "{error}");
+        assert!(matches!(error, ProposeError::KeyTooOld), "{error}");
     }
     let error = client.propose_as(&key("alice", 1), 1).await.unwrap_err();
-    assert!(matches!(error, ProposeError::Expired { .. }), "{error}");
+    assert!(matches!(error, ProposeError::KeyTooOld), "{error}");
     restart_all(&mut cluster).await;
     let error = client.propose_as(&key("alice", 1), 1).await.unwrap_err();
-    assert!(matches!(error, ProposeError::Expired { .. }), "{error}");
+    assert!(matches!(error, ProposeError::KeyTooOld), "{error}");
     assert_eq!(list(&cluster, 2).await, [1, 2]);
     cluster.kill_all().await;
 }

@@ -59,7 +59,7 @@ async fn receipts_show_a_zeroed_end_without_the_audit() {
 
 #[tokio::test(start_paused = true)]
 async fn no_node_starts_with_any_short_file() {
-    let mut cluster = Cluster::start(1, Sum::default).await;
+    let mut cluster = Cluster::start_with(1, Config { repairs: false, ..quick() }, Sum::for_node).await;
     increment(&cluster, &[1], 3).await;
     cluster.node(1).endpoint().take_snapshot(0).await.unwrap();
     cluster.kill(1).await;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use lovebird::clients::ClientOptions;
 use lovebird::operations::{Change, OperatorError, Standing};
 use lovebird::shards::{Arrangement, GroupLimits, GroupsError};

@@ -75,6 +75,7 @@ async fn a_node_refuses_a_program_or_a_disk_that_contradicts_its_groups() {
         assert!(matches!(&refusal, StartError::Config(reason) if reason.contains(text)), "{refusal}");
     }
     cluster.define = Box::new(|_| vec![counts(4, None)]);
+    cluster.config.repairs = false;
     let sound = cluster.disk(1).copy();
     cluster.disk(1).remove(Path::new("metadata")).unwrap();
     let refusal = cluster.start_again(1, IfEmpty::Form).await.unwrap_err();

@@ -226,7 +226,7 @@ async fn a_digest_of_the_state_finds_what_no_reply_shows() {
 
 #[tokio::test(start_paused = true)]
 async fn an_outvoted_replica_starts_again_only_if_the_audit_merely_warns() {
-    let (mut cluster, probes) = start(3, options()).await;
+    let (mut cluster, probes) = start(3, Config { repairs: false, ..options() }).await;
     flip(&probes, 3);
     write(&cluster.client(), 1..=60).await;
     finding(&cluster, 3, |found| found.has_stopped).await;

@@ -15,18 +15,27 @@ use lovebird_tests::services::counts::*;
 #[tokio::test(start_paused = true)]
 async fn a_deletion_during_a_hold_says_what_it_has_done_and_can_be_finished() {
     let outside = Outside::default();
-    let site = Site::start(1, [outside.version(1, 1), outside.version(2, 1)]).await;
+    // Version 4 has links, but no deletions.
+    let older = |mut cluster: lovebird::testing::Cluster<_>| {
+        cluster.config.library_version = 4;
+        cluster.with_job(outside.version(1, 1)).with_job(outside.version(2, 1))
+    };
+    let mut site = Site::start_with(1, older).await;
     let operator = site.cluster.operator();
     let jobs = JobOperator::new(&operator);
     site.process(0, &[1]).await;
     let groups = site.cluster.stored_groups(1).len();
 
-    operator.change(Change::Hold { version: 1 }, None, |_| ()).await.unwrap();
+    let directory = operator.for_group(1);
+    directory.change(Change::Hold { version: 1 }, None, |_| ()).await.unwrap();
+    site.cluster.config.library_version = lovebird_core::format::versions::LIBRARY_VERSION;
+    site.cluster.shut_down(1).await;
+    site.cluster.restart(1).await;
     let text = jobs.delete("counts", 2).await.unwrap_err().to_string();
-    assert!(text.contains("has ended for good") && text.contains("--release"), "{text}");
+    assert!(text.contains("has ended for good") && text.contains("no hold is set"), "{text}");
     assert_eq!(jobs.status().await.unwrap()[1].stage, Stage::Deleted);
 
-    operator.change(Change::Release, None, |_| ()).await.unwrap();
+    directory.change(Change::Release, None, |_| ()).await.unwrap();
     jobs.delete("counts", 2).await.unwrap();
     until("its group is gone", || (site.cluster.stored_groups(1).len() == groups - 1).then_some(())).await;
 }

@@ -136,7 +136,7 @@ fn a_retry_with_an_expired_name_is_refused() {
         let reply = cluster.http(3).keyed("alice/1", "x+=5", REQUEST).unwrap();
         (reply != first).then_some(reply)
     });
-    assert_eq!((gone.status, gone.text("outcome")), (410, "expired"));
+    assert_eq!((gone.status, gone.text("outcome")), (410, "settled"));
     assert_eq!(cluster.read(1, "x").1, 5);
 }
 

@@ -1,7 +1,7 @@
 //! Paths of the programs that tests run. They are built with the same profile as the test.
 
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// The path of the arithmetic example. Panics if it is not built.
 pub fn arithmetic() -> PathBuf {

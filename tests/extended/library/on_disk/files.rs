@@ -24,7 +24,8 @@ use crate::promises::data::unpack as copy;
 
 /// The nodes take snapshots only on request.
 async fn started(size: u64) -> Cluster<Service> {
-    let cluster = tills(size, &Till::default()).with_config(Config { keep_records: 2, ..steady() });
+    let cluster =
+        tills(size, &Till::default()).with_config(Config { keep_records: 2, repairs: false, ..steady() });
     cluster.on_machine(tempfile::tempdir().unwrap(), free_address, |_, builder| builder).started().await
 }
 

@@ -60,10 +60,7 @@ pub type Service = OnDisk<Sql>;
 pub async fn started(size: u64, service: &Sql, options: Config) -> Cluster<Service> {
     let service = service.clone();
     let cluster = Cluster::new(size, move |_| OnDisk::new(service.clone())).with_config(options);
-    cluster
-        .on_machine(tempfile::tempdir().unwrap(), free_address, |_, builder| builder.repair_automatically())
-        .started()
-        .await
+    cluster.on_machine(tempfile::tempdir().unwrap(), free_address, |_, builder| builder).started().await
 }
 
 pub async fn run(client: &Client<Service>, sql: &str) -> String {
