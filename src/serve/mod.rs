@@ -15,8 +15,8 @@
 //! | `reshape FLAGS` | a [reshape](crate::guide::growing) of a running cluster into this program's store and groups |
 //! | `history` | the [debugger](crate::history) |
 //!
-//! SIGTERM and Ctrl-C stop a node cleanly, and SIGHUP reloads its certificates. `RUST_LOG` chooses what it logs. It repairs itself, and
-//! follows jumps of the clocks of up to a day. It refuses to start with a type that its [encoding](crate::Encoding) cannot hold.
+//! SIGTERM and Ctrl-C stop a node cleanly, and SIGHUP reloads its certificates. `RUST_LOG` chooses what it logs. It
+//! refuses to start with a type that its [encoding](crate::Encoding) cannot hold.
 
 mod command_line;
 mod variables;

@@ -195,8 +195,8 @@ pub const NO_HOLD_YET: &str = "a hold needs version 2 of Lovebird's rules, which
                                to keep the way back open, leave one node on the old build";
 
 /// Says how an operator gets a group to a version of the library's rules that a request needs.
-pub(crate) const WAY_TO_VERSION: &str = "a group switches when all its members run this release and answer, and no hold is set: \
-                                         see `lovebird versions --all`";
+pub(crate) const WAY_TO_VERSION: &str = "a group switches when its leader runs this release, all its members answer and support \
+                                         the version, and no hold is set: see `lovebird versions --all`";
 
 /// Says why a node cannot follow a log. The node supports `supported`, and the log needs `needed`. Returns `None` if the node can follow
 /// the log.

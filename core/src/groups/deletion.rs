@@ -16,8 +16,9 @@ use super::{Groups, SharedParts};
 use crate::format::directory::Directory;
 use crate::format::identity::RaftId;
 use crate::format::versions::DELETION_VERSION;
-use crate::ports::transport::GroupsRequest;
+use crate::instance::Instance;
 use crate::ports::transport::refusal::Refusal;
+use crate::ports::transport::{GroupsRequest, calls};
 
 impl Groups {
     /// Returns when this node's replica of the directory shows the deletion. The nodes erase their replicas in the background.
@@ -33,9 +34,27 @@ impl Groups {
         {
             return Err(Refusal::permanent(reason));
         }
-        self.replicas.directory.instance.changer.require_version(DELETION_VERSION, "a deletion needs")?;
+        self.require_deletion_version().await?;
         self.propose(command).await?;
         self.fresh_directory().await.map(drop)
+    }
+
+    /// Refuses unless the directory has the version for deletions. A leader of release 0.2.4 puts it into force only on request.
+    async fn require_deletion_version(&self) -> Result<(), Refusal> {
+        let Instance { changer, peers, .. } = &*self.replicas.directory.instance;
+        let require = || changer.require_version(DELETION_VERSION, "a deletion needs");
+        if require().is_err()
+            && let Some((leader, node)) = changer.other_leader()?
+        {
+            // The directory shows the outcome, even if the answer is lost.
+            drop(
+                peers
+                    .in_time(leader, REPLY_TIMEOUT, calls::allow_deletion(&*node, peers.route(leader)))
+                    .await,
+            );
+            self.fresh_directory().await?;
+        }
+        require()
     }
 
     /// Says why the program does not fit the directory, if it does not. This node may have missed a deletion while it was down. So before it

@@ -116,6 +116,8 @@ fn outlook(in_force: Versions, hold: Option<u32>, builds: &[(NodeId, Build)]) ->
         |build: &Build| matches!(build, Build::Supports(versions) if !in_force.supports(*versions));
     let others: Vec<NodeId> =
         builds.iter().filter(|(_, build)| !is_newer(build)).map(|(node, _)| *node).collect();
+    let silent: Vec<NodeId> =
+        builds.iter().filter(|(_, build)| *build == Build::NoAnswer).map(|(node, _)| *node).collect();
     let supported = builds
         .iter()
         .filter_map(|(_, build)| if let Build::Supports(versions) = build { Some(*versions) } else { None });
@@ -126,9 +128,14 @@ fn outlook(in_force: Versions, hold: Option<u32>, builds: &[(NodeId, Build)]) ->
         "All members support newer versions. The cluster switches to them in a moment.".to_owned()
     } else if others.len() == builds.len() {
         "No member reports a newer version. There is no hold.".to_owned()
+    } else if others == silent {
+        format!(
+            "There is no hold. The switch needs an answer from {}: start or remove it.",
+            render::nodes(others)
+        )
     } else {
         format!(
-            "There is no hold. The cluster switches as soon as a newer build runs on {}.",
+            "There is no hold. The cluster switches at the latest when a newer build runs on {}.",
             render::nodes(others)
         )
     }
@@ -154,6 +161,7 @@ mod tests {
         let outlook = |hold, builds: [Build; 3]| outlook(old, hold, &(1..).zip(builds).collect::<Vec<_>>());
         let (old, new) = (Build::Supports(old), Build::Supports(new));
         assert!(outlook(None, [old, old, Build::NoAnswer]).starts_with("No member reports"));
+        assert!(outlook(None, [new, new, Build::NoAnswer]).ends_with("start or remove it."));
         assert!(outlook(None, [new, new, new]).starts_with("All members"));
         assert!(outlook(Some(1), [new, new, new]).starts_with("The service is held at version 1"));
         let waiting = outlook(None, [new, Build::Older, Build::NoAnswer]);

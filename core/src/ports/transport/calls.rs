@@ -282,7 +282,7 @@ macro_rules! table_of_calls {
                 /// Deletes a name. A late call could hit a new name.
                 delete_groups(first: GroupId, name: String) -> Reply<Result<(), Refusal>>,
                     ChangeMembers, ONCE, "delete groups";
-                /// Like `need_survival_version`, for the version that deletions need.
+                /// Asks a directory's leader of release 0.2.4 for the version that deletions need. This release needs no request.
                 allow_deletion(route: Route) -> Reply<()>,
                     Replicate, ONCE, "allow deletion";
                 /// Changes some limits of a name, and returns the directory's index.

@@ -32,7 +32,7 @@ const SESSIONS_FULL: &str = "the memory for sessions is full; try again when cli
 const KEYS_FULL: &str =
     "the budget for plain and timed keys is full: try again later, or raise it with `lovebird keys`";
 
-const NO_LINKS_YET: &str = "links need version 3 of Lovebird's rules: all members of the group must run this release and answer, and no \
+const NO_LINKS_YET: &str = "links need version 3 of Lovebird's rules: all members of the group must support it and answer, and no \
                             hold may be set";
 
 impl LeaderState {
