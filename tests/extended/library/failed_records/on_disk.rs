@@ -1,5 +1,9 @@
 //! A store skips a record, and keeps the other records of its transaction.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use lovebird::FailedRecords;
@@ -33,7 +37,8 @@ async fn an_error_of_a_service_on_disk_costs_only_its_own_command() {
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_without_room_for_a_record_asks_for_room_and_not_for_a_build() {
-    let cluster = Cluster::new(3, |node| service(&Till { is_full: node == 3, ..Till::default() }));
+    let cluster =
+        Cluster::new(3, |node| service(&Till { is_full: Arc::new((node == 3).into()), ..Till::default() }));
     let cluster = cluster.with_failed_records(FailedRecords::park()).started().await;
     cluster.make_leader(1).await;
     cluster.client().propose(Command::Sell(0)).await.unwrap();
@@ -43,4 +48,24 @@ async fn a_follower_without_room_for_a_record_asks_for_room_and_not_for_a_build(
     })
     .await;
     assert!(advice.text.ends_with("or more free disk space or memory"), "{advice:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_that_has_lacked_room_on_all_replicas_runs_again_when_room_returns() {
+    let till = Till::default();
+    let cluster = tills(3, &till).with_failed_records(FailedRecords::park()).started().await;
+    let set_sizes = |bytes| cluster.ids().into_iter().for_each(|id| cluster.disk(id).set_size(Some(bytes)));
+    set_sizes(200 << 20);
+    till.is_full.store(true, Ordering::SeqCst);
+    let client = cluster.client();
+    let mut selling = std::pin::pin!(client.propose(Command::Sell(7)));
+    tokio::time::timeout(Duration::from_secs(5), &mut selling).await.expect_err("all replicas are parked");
+
+    till.is_full.store(false, Ordering::SeqCst);
+    tokio::time::timeout(Duration::from_secs(5), &mut selling)
+        .await
+        .expect_err("the disks are as full as before");
+    set_sizes(2 << 30);
+    assert_eq!(selling.await.unwrap().reply, 1);
+    assert_eq!(sales(&client).await, [7]);
 }

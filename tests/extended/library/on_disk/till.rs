@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lovebird::settings::Config;
@@ -24,7 +24,7 @@ pub struct Till {
     /// Whether each migration stores a random number.
     pub draws_in_migrations: bool,
     /// Whether each sale fails as on a full disk.
-    pub is_full: bool,
+    pub is_full: Arc<AtomicBool>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -52,7 +52,7 @@ fn second(context: &Context) -> i64 {
 
 impl Till {
     fn sell(&self, transaction: &Transaction, context: &Context, amount: u64) -> Result<u64> {
-        if self.is_full {
+        if self.is_full.load(Ordering::SeqCst) {
             return Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_FULL), None).into());
         }
         context.emit(&amount);
