@@ -3,10 +3,10 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use lovebird::testing::Cluster;
+use lovebird::Node;
 use lovebird::security::Caller;
 use lovebird::services::NoService;
-use lovebird::Node;
+use lovebird::testing::Cluster;
 use lovebird_kafka::{Offsets, Port, commands, events};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::{Builder, Runtime};
