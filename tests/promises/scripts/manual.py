@@ -28,7 +28,11 @@ STEPS = [
     ("allow_feeds", r"\s*\.allow_feeds\(\)", ""),
     ("allow_jobs", r"\s*\.allow_jobs\(\)", ""),
     ("Server::compatible", r"\s*\.compatible\([^()]*\)", ""),
-    ("subscriptions::Event", IN_ROOT.format("Event|Logged|SubscribeError|Subscription"), r"\1subscriptions::\2"),
+    (
+        "subscriptions::Event",
+        IN_ROOT.format("Event|Logged|SubscribeError|Subscription"),
+        r"\1subscriptions::\2",
+    ),
     ("clients::Key", IN_ROOT.format("Key"), r"\1clients::\2"),
     ("services::NoService", IN_ROOT.format("NoService"), r"\1services::\2"),
     ("reshape::OwnedKeys", IN_ROOT.format("MemorySnapshot|OwnedKeys"), r"\1reshape::\2"),
