@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use lovebird_core::client::operator::{Operator, OperatorError};
+use lovebird_core::format::identity::GroupId;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{Change, Member, MembershipVersion, Standing, Status};
@@ -168,10 +169,24 @@ impl Cluster {
 
     /// Releases a hold from the calling task, because the operators' machine has stopped when the faults were healed.
     pub(crate) async fn release_hold(&self) {
+        self.release_hold_of(0).await;
+    }
+
+    /// Releases the groups that were created during a hold, and so began with one.
+    pub(crate) async fn release_inherited_holds(&self) {
+        for group in self.directory().into_iter().flat_map(|directory| directory.placements.into_keys()) {
+            if group != 0 && self.statuses_of(group).iter().any(|status| status.hold.is_some()) {
+                self.release_hold_of(group).await;
+            }
+        }
+    }
+
+    async fn release_hold_of(&self, group: GroupId) {
         self.env.checker.on_operator_request(&Change::Release);
         let addresses: Vec<String> = self.ids().into_iter().map(address).collect();
         let operator = Operator::over(&self.env.world.transport(OPERATOR), addresses);
         let result = operator
+            .for_group(group)
             .with_timeout(Duration::from_millis(HOLD_TIMEOUT_MS))
             .change(Change::Release, None, |_| {})
             .await;

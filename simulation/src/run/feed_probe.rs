@@ -70,6 +70,7 @@ impl FeedProbe {
             // A hold may keep back the version of the library that links need.
             self.cluster.release_hold().await;
         }
+        self.cluster.release_inherited_holds().await;
         self.watch.wait_for_delivery(members).await
     }
 

@@ -134,6 +134,7 @@ impl Probe<'_> {
             if self.cluster.leader_status().is_some_and(|status| status.hold.is_some()) {
                 self.cluster.release_hold().await;
             }
+            self.cluster.release_inherited_holds().await;
             let recording = self.lives.present();
             match recording.groups.iter().find(|it| it.history().version < newest_version(&it.family)) {
                 Some(group) => Err(format!(

@@ -46,6 +46,9 @@ pub(crate) async fn follow_advice(scene: &Scene) -> Result<(), Broken> {
         if scene.plan.has_builds() && cluster.leader_status().is_some_and(|status| status.hold.is_some()) {
             cluster.release_hold().await;
         }
+        if scene.plan.has_builds() {
+            cluster.release_inherited_holds().await;
+        }
         // The advice is to try again with all nodes started, and only then to rescue.
         operator.rescue_advice.retain(|node, _| cluster.machine(*node).is_damaged());
         if operator.rescue_advice.values().any(|times| *times > 1)
