@@ -9,6 +9,8 @@
 //! this crate's package. `docs/README.md` is their index. The simulator's reference is the README of the crate `lovebird-simulation`. For
 //! certificates, also see [`crate::security`].
 
+#![allow(rustdoc::redundant_explicit_links, reason = "a link needs its label outside rustdoc")]
+
 /// A page in `docs/guide` as the documentation of a module. So rustdoc shows the page, and compiles its examples.
 ///
 /// A page defines its links as paths in the repository, which lead nowhere in rustdoc. In Markdown the first definition of a label wins,
