@@ -155,7 +155,7 @@ impl<S: Service> Node<S> {
         self.inner.servers()().into_iter().flat_map(of).collect()
     }
 
-    /// Introduces the node to the others. If the node's log is empty, [`IfEmpty`] decides what the node does next. Returns when every
+    /// Introduces the node to the others. If the node's log is empty, `IfEmpty` decides what the node does next. Returns when every
     /// member has answered, or after a few seconds at most. Everything else continues in the background. Until this function returns, the
     /// node neither votes nor stands for election, and follows no leader.
     ///
