@@ -191,7 +191,7 @@ impl VersionEntry {
 }
 
 /// Says why a cluster cannot store a hold; see [`Versions::allow_hold`].
-pub const NO_HOLD_YET: &str = "a hold needs version 2 of Lovebird's rules, which not every member supports yet: \
+const NO_HOLD_YET: &str = "a hold needs version 2 of Lovebird's rules, which not every member supports yet: \
                                to keep the way back open, leave one node on the old build";
 
 /// Says how an operator gets a group to a version of the library's rules that a request needs.

@@ -156,7 +156,8 @@ impl Groups {
 
     /// Opens a stream and reads it to its end.
     async fn read_pulses(&self, disk: RaftId, first_attempt: &mut Option<oneshot::Sender<()>>) -> End {
-        let (first, election) = (self.first(), self.parts.config.election);
+        let first = self.first();
+        let election = self.parts.config.election;
         let endpoint = first.peers.endpoint_of(disk, &first.consensus.membership());
         let link = first.peers.pace.link(disk.node);
         let after_timeout = || if link.has_replied_within(election) { End::Interrupted } else { End::Silent };
@@ -210,7 +211,8 @@ impl Groups {
 
     /// Whether a node says that its program has no groups. A refusal of pulses does not prove this: a node that has stopped refuses, too.
     async fn has_no_groups(&self, disk: RaftId) -> bool {
-        let (first, election) = (self.first(), self.parts.config.election);
+        let first = self.first();
+        let election = self.parts.config.election;
         let endpoint = first.peers.endpoint_of(disk, &first.consensus.membership());
         let request = GroupsRequest { newer_than: u64::MAX, ..GroupsRequest::default() };
         let report = first.peers.in_time(disk, election, endpoint.groups(request)).await;

@@ -36,7 +36,8 @@ const PAUSE: Duration = Duration::from_millis(5);
 impl Groups {
     /// Runs until the node stops.
     pub(super) async fn run_steward(self: Arc<Self>) {
-        let (mut members, election) = (self.first().consensus.watch(), self.parts.config.election);
+        let mut members = self.first().consensus.watch();
+        let election = self.parts.config.election;
         // Planning looks at every group. So the steward plans again only after the directory or the running nodes have changed.
         let mut planned = None;
         let mut learned = None;

@@ -61,7 +61,8 @@ pub(super) fn start_servers(
     tasks: &Tasks,
 ) -> Servers {
     let Instance { identity, group, consensus, peers, replica, reads, stop, .. } = &*instance;
-    let (election, lease_reads) = (config.election, Arc::new(ReadRounds::default()));
+    let election = config.election;
+    let lease_reads = Arc::new(ReadRounds::default());
     let own = instance.clone();
     let own_term = Box::new(move || {
         let vote = own.formation.takes_part().then(|| own.log.state().vote)??;

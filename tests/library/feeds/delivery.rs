@@ -173,10 +173,9 @@ async fn two_processes_that_are_no_nodes_run_the_same_feeds_without_a_repeat() {
         2,
         Shop::for_group,
     );
-    let (cluster, ledger) = (
-        cluster.with_plan(|_, plan| plan.add_live(lovebird::feeds::LiveFeeds::new())).started().await,
-        Ledger::new(),
-    );
+    let cluster =
+        cluster.with_plan(|_, plan| plan.add_live(lovebird::feeds::LiveFeeds::new())).started().await;
+    let ledger = Ledger::new();
     for host in ["one", "two"] {
         let mut plan = Plan::default();
         plan.add(sales("a").exactly_once("report", ledger.clone()));

@@ -2,9 +2,8 @@
 
 use futures_util::future::join_all;
 use lovebird::NodeId;
-use lovebird::operations::{Change, OperatorError};
+use lovebird::operations::Change;
 use lovebird::status::{Member, Status, Versions};
-use lovebird_core::format::versions::NO_HOLD_YET;
 use serde_json::{Value, json};
 
 use super::Cluster;
@@ -17,8 +16,6 @@ use crate::render;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Build {
     Supports(Versions),
-    /// The member answers, but its build is too old to report its versions.
-    Older,
     NoAnswer,
 }
 
@@ -30,14 +27,9 @@ pub(super) async fn run(cluster: &Cluster, change: Option<Change>) -> Result<Ans
     let builds = join_all(leader.members.iter().map(|member| build_of(cluster, &leader, member))).await;
     if let Some(change) = change {
         let failure = |error| cluster.failure(change.to_string(), error, "versions");
-        if !is_too_old_for_holds(leader.versions, &builds) {
-            cluster.operator.change(change.clone(), None, drop).await.map_err(failure)?;
-            leader = find_leader().await?;
-        } else if change != Change::Release {
-            return Err(failure(OperatorError::Refused(NO_HOLD_YET.to_owned())));
-        }
+        cluster.operator.change(change.clone(), None, drop).await.map_err(failure)?;
+        leader = find_leader().await?;
     }
-    let mut answer = answer(&leader, &builds);
     let label = match &cluster.target {
         Some(target) => Some(target.label.as_str()),
         None => {
@@ -46,6 +38,10 @@ pub(super) async fn run(cluster: &Cluster, change: Option<Change>) -> Result<Ans
             (!is_only_group).then_some("0")
         }
     };
+    // With further groups, the tool refuses a plain `--release`.
+    let release =
+        if label.is_some() { "lovebird versions --all --release" } else { "lovebird versions --release" };
+    let mut answer = answer(&leader, &builds, release);
     if let Some(label) = label {
         answer.text += &format!(
             "\nThis covers only group {label}. Each group has its own versions and its own hold: `lovebird versions --all` shows them."
@@ -55,36 +51,25 @@ pub(super) async fn run(cluster: &Cluster, change: Option<Change>) -> Result<Ans
     Ok(answer)
 }
 
-/// Whether the cluster cannot have a hold, and a member would not even understand the request.
-///
-/// The versions in force do not prove this by themselves. A leader that has just started reports old versions until it has applied its log.
-fn is_too_old_for_holds(in_force: Versions, builds: &[(NodeId, Build)]) -> bool {
-    !in_force.allow_hold() && builds.iter().any(|(_, build)| *build == Build::Older)
-}
-
 async fn build_of(cluster: &Cluster, leader: &Status, member: &Member) -> (NodeId, Build) {
     let status = match member.id == leader.id {
         true => Some(leader.clone()),
         false => cluster.node(&member.address).statuses().await.pop().and_then(|(_, status)| status.ok()),
     };
     let status = status.filter(|status| status.id == member.id);
-    (
-        member.id,
-        status.map_or(Build::NoAnswer, |status| status.supported.map_or(Build::Older, Build::Supports)),
-    )
+    (member.id, status.and_then(|status| status.supported).map_or(Build::NoAnswer, Build::Supports))
 }
 
-fn answer(leader: &Status, builds: &[(NodeId, Build)]) -> Answer {
+fn answer(leader: &Status, builds: &[(NodeId, Build)], release: &str) -> Answer {
     let cells = |name: String, versions: Versions| {
         vec![name, versions.service.to_string(), versions.library.to_string()]
     };
     let mut rows = vec![cells("in force".to_owned(), leader.versions)];
     rows.extend(builds.iter().map(|(node, build)| match build {
         Build::Supports(versions) => cells(format!("node {node} supports"), *versions),
-        Build::Older => vec![format!("node {node} does not say"), "-".to_owned(), "-".to_owned()],
         Build::NoAnswer => vec![format!("node {node} does not answer"), "-".to_owned(), "-".to_owned()],
     }));
-    let outlook = outlook(leader.versions, leader.hold, builds);
+    let outlook = outlook(leader.versions, leader.hold, builds, release);
     let members: Vec<Value> = builds
         .iter()
         .map(|(node, build)| {
@@ -103,12 +88,12 @@ fn json_of(versions: Versions) -> Value {
     json!({ "service": versions.service, "library": versions.library })
 }
 
-/// Says what will happen to the versions next.
-fn outlook(in_force: Versions, hold: Option<u32>, builds: &[(NodeId, Build)]) -> String {
+/// Says what will happen to the versions next. `release` is the command that ends a hold.
+fn outlook(in_force: Versions, hold: Option<u32>, builds: &[(NodeId, Build)], release: &str) -> String {
     if let Some(hold) = hold {
         let below = if hold > in_force.service { " or below" } else { "" };
         return format!(
-            "The service is held at version {hold}{below}, and the library at version {}. `lovebird versions --release` ends the hold.",
+            "The service is held at version {hold}{below}, and the library at version {}. `{release}` ends the hold.",
             in_force.library
         );
     }
@@ -146,25 +131,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_that_has_not_applied_its_log_still_gets_the_request() {
-        let (unapplied, new) = (Versions::default(), Versions::supported(1));
-        let mut builds = [(1, Build::Supports(new)), (2, Build::NoAnswer)];
-        assert!(!is_too_old_for_holds(unapplied, &builds));
-        builds[1].1 = Build::Older;
-        assert!(is_too_old_for_holds(unapplied, &builds));
-        assert!(!is_too_old_for_holds(new, &builds));
-    }
-
-    #[test]
     fn the_outlook_names_what_the_switch_waits_for() {
         let [old, new] = [1, 2].map(|service| Versions { library: 2, service });
-        let outlook = |hold, builds: [Build; 3]| outlook(old, hold, &(1..).zip(builds).collect::<Vec<_>>());
+        let outlook =
+            |hold, builds: [Build; 3]| outlook(old, hold, &(1..).zip(builds).collect::<Vec<_>>(), "");
         let (old, new) = (Build::Supports(old), Build::Supports(new));
         assert!(outlook(None, [old, old, Build::NoAnswer]).starts_with("No member reports"));
         assert!(outlook(None, [new, new, Build::NoAnswer]).ends_with("start or remove it."));
         assert!(outlook(None, [new, new, new]).starts_with("All members"));
         assert!(outlook(Some(1), [new, new, new]).starts_with("The service is held at version 1"));
-        let waiting = outlook(None, [new, Build::Older, Build::NoAnswer]);
+        let waiting = outlook(None, [new, old, Build::NoAnswer]);
         assert!(waiting.ends_with(&format!("{}.", render::nodes([2, 3]))), "{waiting}");
     }
 }

@@ -7,10 +7,13 @@ use std::time::Duration;
 use lovebird::{Client, DiskStateMachine, FailedRecords, OnDisk, ProposeError};
 use lovebird_storage::{Disk, RealDisk};
 use lovebird_tests::harness::ports::free_address;
-use lovebird_tests::in_memory::{Cluster, LONG, steady};
+use lovebird_tests::in_memory::{Cluster, steady};
 use lovebird_tests::own_process;
 
 const DISK_BYTES: u64 = 128 << 20;
+
+/// Filling the disk takes processor time, of which a busy machine gives any share. So this limit only ends a test that hangs.
+const HANG: Duration = Duration::from_mins(10);
 
 pub struct SmallNode<S: DiskStateMachine> {
     pub cluster: Cluster<OnDisk<S>>,
@@ -27,7 +30,7 @@ impl<S: DiskStateMachine> SmallNode<S> {
 
     pub async fn connect(&mut self, shard_count: u32) {
         let groups = self.cluster.node(1).groups::<OnDisk<S>>("shards").await.unwrap();
-        self.shards = (0..shard_count).map(|number| groups.group(number).with_timeout(LONG)).collect();
+        self.shards = (0..shard_count).map(|number| groups.group(number).with_timeout(HANG)).collect();
     }
 }
 
@@ -46,7 +49,7 @@ pub fn on_small_disk<S: DiskStateMachine>(
                 .on_machine(tempfile::tempdir_in(&disk).unwrap(), free_address, move |_, builder| {
                     builder
                         .groups("shards", shard_count, move |_| make())
-                        .failed_records(FailedRecords::skip().time_limit(LONG))
+                        .failed_records(FailedRecords::skip().time_limit(HANG))
                 })
                 .started()
                 .await;

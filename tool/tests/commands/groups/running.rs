@@ -41,6 +41,11 @@ fn names_are_created_limited_and_held_and_trouble_is_shown() {
     });
     assert!(nodes.tool("versions --hold 1").refused().contains("would cover only group 0"));
     assert!(nodes.tool("versions").done().contains("This covers only group 0."));
+    nodes.tool("versions --hold-all").done();
+    let outlook = nodes.tool("versions").done();
+    let advice = outlook.split('`').nth(1).and_then(|command| command.strip_prefix("lovebird ")).unwrap();
+    nodes.tool(advice).done();
+    assert!(nodes.tool("versions").done().contains("There is no hold."), "after {advice}");
     assert_eq!(held("versions --hold 1 --group eu"), json!([3]));
     assert_eq!(nodes.json("versions --hold 1 --group orders/1")["hold"], 1);
     assert_eq!(held("versions --all"), json!([0, 0, 1, 3]));
