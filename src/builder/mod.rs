@@ -97,14 +97,9 @@ impl<S: Service> NodeBuilder<S> {
         NodeBuilder { settings: Settings::new(config, program, None), service: PhantomData }
     }
 
-    /// Turns on what most services want. Give it to all nodes. It stands for these calls:
-    ///
-    /// - [`NodeBuilder::failed_records`] with [`FailedRecords::skip`](crate::FailedRecords::skip), unless you call it yourself
-    /// - [`NodeBuilder::fast_failover`]
-    ///
-    /// Budgets stay as they are, because they can never be lowered: see [`NodeBuilder::idempotency_keys`].
-    pub fn recommended(mut self) -> Self {
-        self.settings.config.failed_records.get_or_insert_with(crate::FailedRecords::skip);
+    /// Turns on the tuning that most services want, but that has a price: today only [`NodeBuilder::fast_failover`]. Give it to all
+    /// nodes. No guarantee depends on it.
+    pub fn recommended(self) -> Self {
         self.fast_failover()
     }
 
@@ -345,8 +340,8 @@ impl<S: Service> NodeBuilder<S> {
         self
     }
 
-    /// Keeps the node running when a committed record panics or exceeds a limit, so that the record can be
-    /// [skipped](crate::guide::failed_commands). Give all nodes this setting. Without it, such a record stops its replica.
+    /// Sets the limits of a committed record, and whether the cluster [skips](crate::guide::failed_commands) one that fails without an
+    /// operator. The default is [`FailedRecords::skip`](crate::FailedRecords::skip). Give all nodes the same setting.
     pub fn failed_records(mut self, settings: crate::FailedRecords) -> Self {
         self.settings.config.failed_records = Some(settings);
         self

@@ -10,13 +10,13 @@ use crate::{FailedRecords, Service};
 #[derive(Args)]
 pub(super) struct FailedRecordFlags {
     /// What the node does if a committed command panics or exceeds a limit. No command is skipped while a member
-    /// has the mode stop. The default is the program's own setting, or else stop.
+    /// has the mode stop. The default is the program's own setting, or else skip.
     #[arg(long, value_enum, value_name = "MODE")]
     failed_records: Option<Mode>,
-    /// A command fails if it runs for longer than this, in milliseconds. This needs the mode park or skip.
+    /// A command fails if it runs for longer than this, in milliseconds.
     #[arg(long, value_name = "MS", value_parser = value_parser!(u64).range(1..))]
     record_limit_ms: Option<u64>,
-    /// A command fails if its SQL needs more memory than this, in bytes. This needs the mode park or skip.
+    /// A command fails if its SQL needs more memory than this, in bytes.
     #[arg(long, value_name = "BYTES", value_parser = value_parser!(u64).range(1 << 20..))]
     record_limit_bytes: Option<u64>,
 }

@@ -186,8 +186,7 @@ pub(super) struct LeaderZoneFlag {
 
 #[derive(Args)]
 pub(super) struct RecommendedFlag {
-    /// Use the recommended settings: skip commands that fail, and elect a new leader sooner. Give this option
-    /// to all nodes. --failed-records still applies.
+    /// Use the recommended tuning: elect a new leader sooner. Give this option to all nodes.
     #[arg(long)]
     pub(super) recommended: bool,
 }

@@ -254,7 +254,7 @@ impl<S: Service> Server<S> {
         self.node(|builder| builder.source(source))
     }
 
-    /// See [`NodeBuilder::recommended`]. The flag `--recommended` does the same. `--failed-records` overrides it.
+    /// See [`NodeBuilder::recommended`]. The flag `--recommended` does the same.
     pub fn recommended(self) -> Self {
         self.node(NodeBuilder::recommended)
     }

@@ -198,6 +198,7 @@ impl Run<'_> {
             PartName::ManyGroups => parts::groups::many(dir, scale).boxed_local(),
             PartName::Ledger => parts::ledger::measure(dir, scale).boxed_local(),
             PartName::Loads => parts::loads::measure(dir, scale).boxed_local(),
+            PartName::Failures => parts::failures::measure(dir, scale).boxed_local(),
             PartName::Snapshots => parts::snapshots::measure(dir, scale).boxed_local(),
             PartName::Sqlite => parts::on_disk::measure::<Sqlite>(dir, scale).boxed_local(),
             PartName::Redb => parts::on_disk::measure::<Redb>(dir, scale).boxed_local(),

@@ -56,6 +56,8 @@ pub(crate) enum PartName {
     Ledger,
     /// Loads a topic into PostgreSQL, beside a hand-written sink. Needs four times the largest `--store-mb` of free disk space.
     Loads,
+    /// Writes beside a caller whose commands panic.
+    Failures,
     /// The snapshots of a state of 1 GiB in memory. Needs 8 GB of memory and 20 GB of free disk space.
     Snapshots,
     /// Restarts, absences and new replicas with SQLite. Needs seven times the largest `--store-mb` of free disk space.

@@ -14,6 +14,9 @@ pub(crate) struct Put {
 /// The highest possible key. Callers count their keys from 0.
 const KEY_MAX: u32 = 1 << 20;
 
+/// A write to this key makes `apply` panic.
+pub(crate) const FAILING_KEY: u32 = KEY_MAX + 1;
+
 /// The values by key, and some extra data that makes snapshots large.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Values {
@@ -38,6 +41,7 @@ impl StateMachine for Values {
 
     fn apply(&mut self, _: &Context, Put { key, value }: Put) {
         if key > KEY_MAX {
+            assert!(key != FAILING_KEY, "this command is meant to fail");
             return;
         }
         let place = key as usize;

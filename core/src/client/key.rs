@@ -163,10 +163,10 @@ impl<S: Service> Client<S> {
         ticket: &Ticket<&Queue<Command>>,
     ) -> Result<Committed<S::Reply>, ProposeError> {
         match &outcome {
-            // The leader looks for the key before it looks for room, and a committed entry has confirmed its answer.
+            // The leader looks for the key before it looks for room or for skips, and a committed entry has confirmed its answer.
             // So no attempt has taken effect. If this call had sent another copy, the outcome would be `Unknown`.
             Delivery::Outcome(Outcome::NotCommitted(Refusal {
-                code: Code::SessionsFull,
+                code: Code::SessionsFull | Code::JustSkipped,
                 retry: false,
                 ..
             })) => {}

@@ -162,6 +162,7 @@ impl<S: Service> Client<S> {
                     Outcome::NotCommitted(refusal) => match refusal.code {
                         // An earlier copy of the message may still arrive.
                         Code::SessionsFull => (unknown(NAMES_FULL), false),
+                        Code::JustSkipped => (unknown(refusal.reason), false),
                         // The client has refused the whole message for its newest commands.
                         code => (
                             Outcome::NotCommitted(refusal),

@@ -326,6 +326,7 @@ impl<S: Service> Client<S> {
         match outcome {
             _ if ticket.is_denied() => Cause::Denied,
             Outcome::NotCommitted(refusal) if refusal.code == Code::UnfitType => Cause::UnfitType,
+            Outcome::NotCommitted(refusal) if refusal.code == Code::JustSkipped => Cause::Skipped,
             Outcome::NotCommitted(refusal) if !refusal.may_pass() => Cause::Refused,
             _ => self.core.temporary_or_closed(),
         }

@@ -36,7 +36,8 @@ pub enum Cause {
     /// The key was used for [another request](crate::client::OnceKey::for_request).
     KeyReused,
     /// The replicas could not apply the command, and have [skipped](crate::node::FailedRecords) it. It has a log index, but
-    /// no effect. A retry with the same key gets this error again.
+    /// no effect. A retry with the same key gets this error again. For a short while, so does any equal command, which then gets no
+    /// log index and does not use up its key.
     Skipped,
     /// The service's encoding cannot hold the type of the command. The program must change, and the error's text says how.
     UnfitType,

@@ -13,6 +13,7 @@ use super::directory::is_on_disk;
 use super::entry::{Entry, EntryKind, Header};
 use super::identity::{ClusterId, GroupId, Membership, RaftId};
 use super::record::{Number, RECORD_HEADER_BYTES, push_record, records_in};
+use super::reply::{end_of_reply, first_reply};
 use super::versions::Versions;
 
 /// The error that stands in place of a skipped command's reply. Replicas store it and clients compare it, so never
@@ -201,6 +202,15 @@ pub fn unseal<T: Data>(bytes: &[u8]) -> io::Result<T> {
         }
         _ => Err(io::Error::new(io::ErrorKind::InvalidData, "it does not match its checksum")),
     }
+}
+
+/// Says for each reply of a batch whether its command was skipped.
+pub(crate) fn skipped_replies(mut replies: &[u8]) -> impl Iterator<Item = bool> {
+    std::iter::from_fn(move || {
+        let is_skipped = first_reply(replies)?.is_err_and(|text| text == SKIPPED_REPLY);
+        replies = &replies[end_of_reply(replies, 0)?..];
+        Some(is_skipped)
+    })
 }
 
 /// Splits an entry for a subscriber, so that a [`PLACEHOLDER`] stands for each of the records `skipped`. These are

@@ -64,7 +64,7 @@ pub struct Config {
 
     /// Whether the node checks its files, and repairs itself without an operator.
     pub repairs: bool,
-    /// Without this, a record that fails stops its replica.
+    /// What happens at a record that fails. By default, the group skips it. With `None`, it stops its replica.
     pub failed_records: Option<FailedRecords>,
     /// Whether a type whose parts have changed places prevents the start.
     pub refuses_changed_types: bool,
@@ -182,7 +182,7 @@ impl Default for Config {
             rebalances: false,
             tenants: None,
             repairs: true,
-            failed_records: None,
+            failed_records: Some(FailedRecords::skip()),
             refuses_changed_types: false,
             clock_jump_max: Duration::ZERO,
             has_fast_failover: false,

@@ -86,7 +86,7 @@ impl<S: Service> Leader<S> {
     /// never plans again while its last plan may still take effect. Dropping the future gives that up: it does not cancel the command.
     ///
     /// If the group has [skipped](Cause::Skipped) two commands from this method within a minute, the next one waits for the rest of that
-    /// minute. So a task that repeats a command which fails leaves the group's other skips to other clients, even if it panics
+    /// minute. So a task that repeats a command which fails does not hold up other clients, even if it panics
     /// and starts again.
     ///
     /// # Errors

@@ -38,7 +38,7 @@
 //!
 //! | panic in | effect |
 //! |---|---|
-//! | `apply`, `wake` | the node stops: its state may be half-changed. With [`FailedRecords`](crate::node::FailedRecords), it keeps running |
+//! | `apply`, `wake` | the replica undoes the record. The cluster [skips](crate::node::FailedRecords) a command, and waits before a wake |
 //! | `next_wake`, `restore` | the node stops |
 //! | `query` | the caller gets an error. The node continues |
 //! | `snapshot`, [`Snapshot::write`] | there is no new snapshot. The node continues, keeps its log, and tries again later |
@@ -101,13 +101,9 @@ use crate::service::{on_disk, text};
 ///
 /// # A record that panics
 ///
-/// If a command makes `apply` panic, it does so on every replica. No acknowledged write is lost. With
-/// [`FailedRecords`](crate::node::FailedRecords), the nodes keep running, and the cluster can skip the command without a new build.
-///
-/// Without that setting, every replica stops at this record, and stops there again after each restart. The error is
-/// [`Stopped::StateMachine`](crate::error::Stopped::StateMachine), with the log index of the record. The client that proposed the record
-/// gets an error, which says that the outcome is unknown. Either turn the setting on and skip the record, as `docs/recovery.md` describes,
-/// or deploy a fix:
+/// If a command makes `apply` panic, it does so on every replica. No acknowledged write is lost. The nodes keep running, and the cluster
+/// [skips](crate::node::FailedRecords) the command. Where it cannot prove that this is safe, it waits, and the status says why. You can
+/// then deploy a fix:
 ///
 /// 1. Look at the record with `lovebird-log dump`.
 /// 2. Change `apply` so that it returns a reply for this command. Do not change the effect of earlier records.

@@ -27,7 +27,7 @@ async fn a_panic_in_the_middle_of_a_batch_costs_only_its_own_command() {
     assert_eq!(replies, [Some(2), None, Some(3), None, Some(4)]);
     assert_skipped(outcomes[1].as_ref().unwrap_err());
     let key = OnceKey::plain("order-7");
-    let once = || client.propose_once(&key, POISON);
+    let once = || client.propose_once(&key, POISONS);
     assert_skipped(&once().await.unwrap_err());
 
     // A corrected build must not bring the commands back.
@@ -157,8 +157,8 @@ async fn a_group_skips_only_so_many_records_a_minute() {
         Cluster::new(1, move |node| weak.service(node)).with_failed_records(settings).started().await;
     let client = cluster.client().with_timeout(Duration::from_secs(100));
     let begun = Instant::now();
-    for minutes in [0, 0, 1] {
-        assert_skipped(&client.propose(POISON).await.unwrap_err());
+    for (poison, minutes) in (POISONS..).zip([0, 0, 1]) {
+        assert_skipped(&client.propose(poison).await.unwrap_err());
         assert_eq!(begun.elapsed().as_secs() / 60, minutes);
     }
 }

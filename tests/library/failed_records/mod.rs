@@ -1,6 +1,7 @@
 //! Records that cannot be applied, on nodes that park or skip them.
 
 mod automatic;
+mod bad_callers;
 mod debugger;
 mod operator;
 mod rescues;

@@ -9,6 +9,9 @@ use lovebird::{Context, FailedRecords, Operator, PrimaryBackup, ProposeError, Re
 
 pub const POISON: u64 = 13;
 
+/// All numbers from this one on are poisonous, too.
+pub const POISONS: u64 = 1 << 60;
+
 /// The nodes on which the poison works.
 #[derive(Clone)]
 pub struct Weak(Arc<Mutex<Vec<u64>>>);
@@ -52,7 +55,7 @@ impl StateMachine for Fragile {
         self.numbers.push(number);
         context.emit(&number);
         let is_weak = self.weak.0.lock().unwrap().contains(&self.node);
-        if number == POISON && is_weak && !self.is_copy {
+        if (number == POISON || number >= POISONS) && is_weak && !self.is_copy {
             std::panic::resume_unwind(Box::new("out of luck"));
         }
         self.numbers.len()

@@ -7,6 +7,7 @@ pub(crate) mod batches;
 pub(crate) mod connections;
 pub(crate) mod distance;
 pub(crate) mod failover;
+pub(crate) mod failures;
 pub(crate) mod fixed_rate;
 pub(crate) mod groups;
 pub(crate) mod instructions;

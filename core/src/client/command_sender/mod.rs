@@ -19,6 +19,7 @@
 //! "expired" error.
 
 mod in_flight;
+mod penalty;
 mod resend;
 mod versions;
 
@@ -47,6 +48,7 @@ use crate::ports::transport::{
 };
 use crate::session::{CLIENTS_MAX, Opened, Opening, Order};
 use in_flight::InFlight;
+use penalty::Penalty;
 use resend::{ANSWER_TIMEOUT, ANSWER_TIMEOUT_MAX};
 use versions::KnownVersion;
 
@@ -81,6 +83,7 @@ pub(super) struct CommandSender {
     next_check: Instant,
     /// The current timeout for an answer.
     answer_timeout: Duration,
+    penalty: Penalty,
 }
 
 /// A part of a message in flight.
@@ -156,6 +159,7 @@ impl CommandSender {
             lost_session: false,
             next_check: Instant::now(),
             answer_timeout: ANSWER_TIMEOUT,
+            penalty: Penalty::default(),
         }
     }
 
@@ -369,16 +373,15 @@ impl CommandSender {
         let mut finished = Vec::with_capacity(message.slots.iter().map(Slot::callers).sum());
         for slot in message.slots {
             match slot {
-                Slot::Own(range) => finished
-                    .extend(range.filter_map(|sequence| {
-                        self.finish_own(stream, sequence, take_delivery(&mut pieces))
-                    })),
+                Slot::Own(range) => finished.extend(range.filter_map(|sequence| {
+                    self.finish_own(stream, sequence, take_delivery(&mut pieces), message.sent)
+                })),
                 Slot::Other(command) => {
                     let delivery = match (command.kind, command.content.count()) {
                         (ProposalKind::Commands, 1) => take_delivery(&mut pieces),
                         (_, count) => Delivery::Outcome(pieces.take(count)),
                     };
-                    finished.extend(self.finish_other(stream, command, delivery));
+                    finished.extend(self.finish_other(stream, command, delivery, message.sent));
                 }
             }
         }
@@ -415,12 +418,13 @@ impl CommandSender {
         }
     }
 
-    /// Returns the outcome for the caller, unless the command must be sent again.
+    /// Returns the outcome for the caller, unless the command must be sent again or its answer is delayed.
     fn finish_own(
         &mut self,
         stream: &mut Stream,
         sequence: u64,
         delivery: Delivery,
+        sent: Instant,
     ) -> Option<(CallerId, Delivery)> {
         match delivery {
             Delivery::Outcome(Outcome::NotCommitted(refusal @ Refusal { retry: true, .. })) => {
@@ -439,19 +443,20 @@ impl CommandSender {
                 if command.in_doubt {
                     self.used_up = self.used_up.max(sequence);
                 }
-                return Some(command.into_delivery(delivery));
+                return self.penalty.finish(&self.waiting, command, delivery, sent);
             }
         }
         stream.failed = true;
         None
     }
 
-    /// Returns the outcome for the caller, unless the command must be sent again.
+    /// Returns the outcome for the caller, unless the command must be sent again or its answer is delayed.
     fn finish_other(
-        &self,
+        &mut self,
         stream: &mut Stream,
         mut command: Command,
         delivery: Delivery,
+        sent: Instant,
     ) -> Option<(CallerId, Delivery)> {
         let again = match &delivery {
             Delivery::Outcome(Outcome::NotCommitted(refusal @ Refusal { retry: true, .. })) => {
@@ -465,7 +470,7 @@ impl CommandSender {
             _ => false,
         };
         if !again || self.waiting.is_forgotten(&command) {
-            return Some(command.into_delivery(delivery));
+            return self.penalty.finish(&self.waiting, command, delivery, sent);
         }
         stream.failed = true;
         stream.again.push(command);

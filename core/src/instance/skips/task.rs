@@ -1,4 +1,4 @@
-//! Pauses a leader's task whose commands keep failing, so that it does not use up its group's limit on automatic skips.
+//! Pauses a leader's task whose commands keep failing, because each skip holds up the other writes of its group.
 
 use std::sync::Mutex;
 use std::time::Duration;

@@ -92,6 +92,8 @@ pub enum Code {
     Drained,
     /// The service's encoding cannot hold the type of the command.
     UnfitType,
+    /// The group has just skipped an equal command.
+    JustSkipped,
     /// No caller treats this refusal specially, or only a newer build knows its code.
     Other,
 }

@@ -371,6 +371,11 @@ impl Gate {
         record.index <= self.attention.load(Ordering::SeqCst) && lock(&self.state).ledger.has_skipped(record)
     }
 
+    /// Returns `false` if no record from this log index on was skipped. Takes no lock.
+    pub(crate) fn may_have_skipped_from(&self, index: u64) -> bool {
+        index <= self.attention.load(Ordering::SeqCst)
+    }
+
     /// The log indexes of the skipped records of one entry.
     pub(crate) fn skipped_in(&self, header: &Header) -> Vec<u64> {
         let id_of = |index| RecordId::of(header, index);

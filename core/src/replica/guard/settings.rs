@@ -4,7 +4,8 @@ use std::time::Duration;
 
 const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(30);
 
-/// Keeps a node running when a committed record fails. Pass it to `NodeBuilder::failed_records` on all nodes.
+/// What a node does when a committed record fails. The default is [`FailedRecords::skip`]. Pass another value to
+/// `NodeBuilder::failed_records` on all nodes.
 ///
 /// A record fails if `apply` panics, returns an error, ends the process, or exceeds a limit. The replica then *parks*:
 /// it returns to the state before the record, and waits there. If another member has applied the record, the replica
@@ -37,11 +38,11 @@ impl FailedRecords {
     /// The same limits, with automatic skips.
     #[doc(hidden)]
     pub fn automatic(self) -> Self {
-        if self.skips_per_minute == 0 { self.skips_per_minute(6) } else { self }
+        if self.skips_per_minute == 0 { self.skips_per_minute(u32::MAX) } else { self }
     }
 
     /// A group skips at most this many records a minute by itself. At a further one, it waits for the rest of the minute.
-    /// [`FailedRecords::skip`] sets 6, so that a build which fails at every command does not discard them all.
+    /// [`FailedRecords::skip`] sets no limit, because a caller who reaches one stops the writes of all others.
     pub fn skips_per_minute(self, skips_per_minute: u32) -> Self {
         FailedRecords { skips_per_minute, ..self }
     }

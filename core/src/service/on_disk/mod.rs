@@ -90,8 +90,8 @@ pub(crate) const NO_PAST: &str =
 ///
 /// # Errors
 ///
-/// **By default, an error from any method but `query` stops the replica**, like a panic. If the command causes it, all replicas stop. With
-/// [`FailedRecords`](crate::node::FailedRecords), they roll the command back instead, and the cluster can skip it. Writes wait until then,
+/// An error from any method but `query` counts as a panic. If a command causes it, the replicas roll the command back, and the cluster
+/// [skips](crate::node::FailedRecords) it. Writes wait until then,
 /// so use `?` only where nothing but the disk can fail. Turn a duplicate key or a missing row into a reply. The stores for SQLite and redb
 /// notice a failed disk even then.
 pub trait DiskStateMachine: Send + Sync + 'static {

@@ -67,6 +67,7 @@ impl LeaderState {
             return admitted.and_then(|()| self.execute(record, index, outcomes, executing));
         }
         self.validate(record.payload)?;
+        self.check_not_just_skipped(record)?;
         admitted
     }
 

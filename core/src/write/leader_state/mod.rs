@@ -9,6 +9,7 @@
 
 mod admission;
 mod drain;
+mod just_skipped;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +37,7 @@ use crate::session::{KeyBudgets, Opening, Sessions, WhenFull};
 use crate::write::door::Door;
 use crate::write::planner::ExecutionTimer;
 use crate::write::proposal::Batch;
+use just_skipped::JustSkipped;
 
 /// Maximum time for which a primary executes requests for one entry. After this time, the primary proposes the entry, so that the callers
 /// get their replies. The remaining requests are refused, and their clients send them again.
@@ -64,6 +66,7 @@ pub(crate) struct LeaderState {
     is_poisoned: bool,
     /// `None` in a group without a name.
     door: Option<Arc<Door>>,
+    just_skipped: JustSkipped,
 }
 
 /// The decision about one record, or about several consecutive records that enter the log.
@@ -137,6 +140,7 @@ impl LeaderState {
             executes_until: Instant::now(),
             is_poisoned: false,
             door: None,
+            just_skipped: JustSkipped::new(),
         }
     }
 
@@ -274,6 +278,7 @@ impl LeaderState {
     /// Decides about each command, and makes one entry of those that enter the log.
     fn commands(&mut self, batch: Batch, executing: &ExecutionTimer) -> Plan {
         assert!(self.open_range.is_none(), "the sessions know all commands of earlier entries");
+        self.forget_old_skips();
         let mut decisions = Vec::new();
         let mut outcomes = BytesMut::new();
         self.executes_until = Instant::now() + EXECUTION_MAX;

@@ -324,8 +324,14 @@ impl Leader<'_> {
     /// Takes the oldest plan out of the pipeline, and answers its callers.
     fn finish_oldest(&mut self, finished: Finished) -> Result<(), Ended> {
         // A plan without an entry has made no round trip.
-        if let (Some((sent, _)), (_, Some(Ok(_)))) = (self.departures.pop_front(), &finished) {
+        if let (Some((sent, _)), (plan, Some(Ok(applied)))) = (self.departures.pop_front(), &finished) {
             self.pipeline.measure(sent);
+            let gate = self.proposer.replica.gate();
+            if applied.first_index.is_some_and(|first| gate.may_have_skipped_from(first))
+                && let Some(working) = &mut self.working
+            {
+                working.note_skips(plan, &applied.replies, sent);
+            }
         }
         self.finish(finished)
     }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use lovebird::{Context, DiskStateMachine, FailedRecords, OnDisk, store::Result};
+use lovebird::{Context, DiskStateMachine, OnDisk, store::Result};
 use lovebird_sqlite::{SqliteStore, Transaction, View};
 use serde::{Deserialize, Serialize};
 
@@ -73,7 +73,7 @@ fn unix_ms(time: SystemTime) -> i64 {
 }
 
 fn main() -> std::process::ExitCode {
-    lovebird::serve::Server::new(|| OnDisk::new(Seats)).failed_records(FailedRecords::skip()).main()
+    lovebird::serve::Server::new(|| OnDisk::new(Seats)).main()
 }
 
 #[tokio::test]
