@@ -35,6 +35,11 @@ pub fn without_timers() -> Config {
     Config { heartbeat: Duration::from_secs(10_000), election: Duration::from_secs(50_000), ..quick() }
 }
 
+/// These options, with the mode in which a record that fails stops its replica.
+pub fn stopping(options: Config) -> Config {
+    Config { failed_records: None, ..options }
+}
+
 /// Starts three nodes and waits until they have a leader.
 pub async fn three_nodes<S: Service + Default>(options: Config) -> Cluster<S> {
     let cluster = Cluster::start_with(3, options, |_| S::default()).await;

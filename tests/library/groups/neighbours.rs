@@ -81,6 +81,7 @@ async fn a_node_that_the_audit_has_stopped_still_completes_a_majority() {
         vec![GroupDefinition::new(NAME, 1, move |group| Counts::hooked(group, hook.clone()))]
     };
     let mut cluster = defining(3, define);
+    cluster.config.failed_records = None;
     cluster.damage(3);
     let cluster = cluster.in_place().await;
     let client = cluster.counts().await;

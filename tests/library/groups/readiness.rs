@@ -49,6 +49,7 @@ async fn a_bad_build_stays_unready_when_another_node_restarts() {
     write_to_all(&cluster.counts().await, 1).await;
     cluster.until_asleep().await;
     cluster.shut_down(1).await;
+    cluster.config.failed_records = None;
     cluster.define = Box::new(|id| match id {
         1 => vec![GroupDefinition::new(NAME, 2, |group| {
             Counts::hooked(group, Arc::new(|_| panic!("a bad build")))

@@ -160,6 +160,7 @@ async fn a_build_that_breaks_or_lacks_the_groups_of_its_node_stops_a_rolling_res
             Counts::hooked(group, Arc::new(|_| panic!("a bad build")))
         })]
     });
+    cluster.config.failed_records = None;
     cluster.restart(1).await;
     let has_failed = |replica: &ReplicaStatus| matches!(&replica.activity, ReplicaActivity::Stopped(why) if why.contains("panicked"));
     cluster

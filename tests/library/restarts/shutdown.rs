@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use lovebird::settings::Config;
-use lovebird::status::Stopped;
 use lovebird::{Node, ProposeError, QueryError, Read};
 use lovebird_core::format::entry::{Entry, EntryId, EntryKind};
 use lovebird_core::format::identity::RaftId;
@@ -18,7 +17,8 @@ use lovebird_transport::MemoryNetwork;
 use super::single_node::{GatedSum, NodeSetup, add, block_with_command, block_with_query};
 use lovebird_tests::fake_node::empty_append;
 use lovebird_tests::in_memory::parts;
-use lovebird_tests::in_memory::{LONG, stop_reason, until};
+use lovebird_tests::in_memory::{LONG, until};
+use lovebird_tests::services::fragile::assert_skipped;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn handles_of_an_ended_node_return_errors_and_hold_no_resources() {
@@ -133,9 +133,8 @@ async fn a_state_machine_that_has_panicked_is_dropped_with_its_node() {
     let alive = Arc::downgrade(&machine.alive);
     let node = setup.node(machine).start().await.unwrap();
     assert_eq!(add(&node, 1).await, 1);
-    node.client().propose(u64::MAX).await.unwrap_err();
-    let stopped = stop_reason(&node).await;
-    assert!(matches!(stopped, Stopped::StateMachine { index: 2, .. }), "{stopped}");
+    assert_skipped(&node.client().propose(u64::MAX).await.unwrap_err());
+    assert_eq!(add(&node, 1).await, 2);
     node.shutdown().await;
     assert!(alive.upgrade().is_none(), "the state must be dropped");
     assert_eq!(setup.open_files(), [""; 0]);

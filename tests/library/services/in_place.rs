@@ -36,7 +36,9 @@ impl OneNode {
                 _ => {}
             }
         });
-        let cluster = Cluster::start_with(1, Config { applies_in_place, ..steady() }, factory).await;
+        let cluster =
+            Cluster::start_with(1, Config { applies_in_place, failed_records: None, ..steady() }, factory)
+                .await;
         OneNode { client: cluster.node(1).client().with_timeout(LONG), cluster, was_in_place }
     }
 

@@ -8,7 +8,9 @@ use lovebird::settings::Config;
 use lovebird::status::Stopped;
 use lovebird::subscriptions::Event;
 use lovebird::{Client, Context, Primary, PrimaryBackup, Read, Service, StateMachine};
-use lovebird_tests::in_memory::{ALL, Cluster, Gate, quick, restart_all, steady, stop_reason, until};
+use lovebird_tests::in_memory::{
+    ALL, Cluster, Gate, quick, restart_all, steady, stop_reason, stopping, until,
+};
 use serde::{Deserialize, Serialize};
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -350,7 +352,7 @@ async fn a_wake_that_changes_nothing_does_not_block_commands<S: AlarmService>() 
 }
 
 async fn a_panic_in_wake_names_its_record<S: AlarmService>() {
-    let (mut cluster, client) = start::<S>(quick(), Gate::default()).await;
+    let (mut cluster, client) = start::<S>(stopping(quick()), Gate::default()).await;
     client.propose(Command::Set(PANICS, HOUR)).await.unwrap();
     skip(&cluster, &ALL, HOUR);
     let reason = select_all(ALL.map(|id| Box::pin(stop_reason(cluster.node(id))))).await.0;

@@ -14,7 +14,7 @@ use lovebird_core::format::record::{Number, push_record};
 use lovebird_core::ports::transport::*;
 use lovebird_storage::disk::Fault;
 
-use lovebird_tests::in_memory::{Cluster, HookedSum, ServiceCall, Sum, quick, stop_reason};
+use lovebird_tests::in_memory::{Cluster, HookedSum, ServiceCall, Sum, quick, stop_reason, stopping};
 
 fn one_command(command: u64) -> ProposeRequest {
     let mut batch = BytesMut::new();
@@ -77,7 +77,7 @@ async fn answers(node: Arc<dyn Endpoint>) -> Vec<String> {
 #[tokio::test(start_paused = true)]
 async fn only_the_operator_sees_the_message_of_a_panic_in_the_state_machine() {
     let make = HookedSum::factory(|_, call| assert_ne!(call, ServiceCall::Apply(13), "the account of Alice"));
-    let mut cluster = Cluster::start_with(1, quick(), make).await;
+    let mut cluster = Cluster::start_with(1, stopping(quick()), make).await;
     // The stranger does not retry, so the leader must be ready for commands.
     cluster.client().propose(1).await.unwrap();
     let stranger = cluster.network.transport("stranger").endpoint(&cluster.address(1));

@@ -34,8 +34,8 @@ fn tool(cluster: &Cluster, arguments: &[&str]) -> (bool, String) {
 
 #[test]
 #[ignore = "slow"]
-fn the_recommended_settings_skip_a_panic() {
-    let mut cluster = Cluster::of("ledger", 1, &["--store", "redb", "--recommended"]);
+fn the_default_settings_skip_a_panic() {
+    let mut cluster = Cluster::of("ledger", 1, &["--store", "redb"]);
     cluster.start_all();
     assert_eq!(until("the first command has its reply", || add(&cluster, "ann", "first")), 200);
     assert_eq!(until("the caller hears of it", || add(&cluster, "panic", "bad")), 422);

@@ -117,7 +117,9 @@ async fn stuck_queries_delay_neither_writes_nor_other_queries_and_keep_their_vie
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn what_cannot_work_is_refused_and_leaves_the_store_alone() {
-    let cluster = tills(1, &Till::default()).started().await;
+    let mut cluster = tills(1, &Till::default());
+    cluster.config.failed_records = None;
+    let cluster = cluster.started().await;
     let client = cluster.client();
     sell(&client, 0..3).await;
     let past = client.query(Query::Sales, Read::AsOf(1)).await.unwrap_err().to_string();

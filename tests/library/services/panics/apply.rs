@@ -1,4 +1,4 @@
-//! Some records make replicas panic.
+//! Some records make replicas panic, in the mode in which these then stop.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,7 +9,7 @@ use lovebird::status::Stopped;
 use lovebird::{ProposeError, Read};
 use lovebird_core::node::formation::IfEmpty;
 
-use lovebird_tests::in_memory::{ALL, Cluster, HookedSum, ServiceCall, quick, stop_reason, until};
+use lovebird_tests::in_memory::{ALL, Cluster, HookedSum, ServiceCall, quick, stop_reason, stopping, until};
 
 /// The command on which `apply` panics.
 const POISON: u64 = 13;
@@ -25,7 +25,7 @@ async fn start() -> (Cluster<HookedSum>, Arc<AtomicU64>) {
         let panics_here = [EVERYWHERE, node].contains(&shared.load(Ordering::SeqCst));
         assert!(!(panics_here && call == ServiceCall::Apply(POISON)), "out of luck with {POISON}");
     });
-    (Cluster::start_with(3, quick(), make).await, panics)
+    (Cluster::start_with(3, stopping(quick()), make).await, panics)
 }
 
 /// Waits until one of the nodes stops, and returns the reason.

@@ -42,7 +42,11 @@ impl Nodes {
         let runtime = Builder::new_multi_thread().worker_threads(10).enable_all().build().unwrap();
         let directory = tempfile::tempdir().unwrap();
         let cluster = Cluster::new(size, sum)
-            .with_config(Config { election: Duration::from_secs(1), ..Config::default() })
+            .with_config(Config {
+                election: Duration::from_secs(1),
+                failed_records: None,
+                ..Config::default()
+            })
             .on_machine(directory.path().to_owned(), ports::free_address, move |node, builder| {
                 adjust(node, builder.groups("orders", count, move |_| sum(node)))
             });
