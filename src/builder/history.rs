@@ -69,10 +69,22 @@ impl<S: Service> NodeBuilder<S> {
 
     /// Names the build of your program, for example by its commit. Nodes of another build stop a replica only if its own replays agree with them. By default, the
     /// node takes the name from the bytes of its executable. Use this if each machine compiles the program itself.
+    ///
+    /// Give each build a name of its own. Under an unchanged name, a build that changes old results only causes a warning.
     pub fn build_id(mut self, id: &str) -> Self {
         let mut hasher = DefaultHasher::new();
         id.hash(&mut hasher);
         self.settings.config.build = hasher.finish().max(1);
+        self
+    }
+
+    /// Lets this build serve although it gives other results for old records than the former build has acknowledged. **Those results
+    /// change for good**, and replicas whose snapshots end at different records then have different states.
+    ///
+    /// Without this, such a replica [does not serve](crate::guide::upgrades), and its message names `former_build`. The number accepts only
+    /// this one change, so a call that stays in the program does not cover a later one.
+    pub fn accept_changed_history(mut self, former_build: u64) -> Self {
+        self.settings.config.accepts_changed_history = Some(former_build);
         self
     }
 }

@@ -51,6 +51,10 @@ pub(super) struct NodeFlags {
     /// yourself.
     #[arg(long)]
     no_repair: bool,
+    /// Serve although this build changes results that the former build has acknowledged. The node's message names the number, which
+    /// accepts only this one change.
+    #[arg(long, value_name = "FORMER_BUILD")]
+    accept_changed_history: Option<u64>,
     #[command(flatten)]
     pub(super) failures: FailedRecordFlags,
     /// PEM file with the CAs that this node trusts.
@@ -305,6 +309,9 @@ impl NodeFlags {
         }
         if self.no_repair {
             builder = builder.no_repair();
+        }
+        if let Some(former_build) = self.accept_changed_history {
+            builder = builder.accept_changed_history(former_build);
         }
         if self.replace {
             builder = builder.replace();

@@ -216,7 +216,7 @@ impl Audited {
     fn review(&self) {
         self.forget(|finding| !self.consensus.membership().members.contains_key(&finding.comparison.to));
         let telemetry = self.replica.telemetry();
-        if let Some(Receipt { after, last, .. }) = self.replica.digests().and_then(Digests::contradicted)
+        if let Some(Receipt { after, last, .. }) = self.replica.digests().and_then(Digests::doubted)
             && !telemetry.prolong_alarm("receipt", WARNING_TIME)
         {
             telemetry.labels.counter(metrics::AUDIT_MISMATCHES).increment(1);
@@ -307,7 +307,7 @@ impl Auditor {
             let (mut open, mut differing) = (Vec::new(), Vec::new());
             let mut batches: SmallMap<RaftId, Batch> = SmallMap::new();
             let replicas = (self.replicas)();
-            let has_diverged = replicas.iter().any(|audited| audited.replica.is_suspended());
+            let has_diverged = replicas.iter().any(|audited| audited.stop.divergence().is_some());
             diverged.set(u8::from(has_diverged));
             for audited in replicas.into_iter().filter(|audited| audited.stop.refusal().is_none()) {
                 audited.review();

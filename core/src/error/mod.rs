@@ -244,6 +244,25 @@ pub enum Stopped {
         /// The log index of the first record that is known to differ.
         index: u64,
     },
+    /// A new build gives other replies or events for old records than the former build has given. The replica serves nobody and takes no
+    /// snapshot, but its node stays up. So the former build can still continue from the same data.
+    #[error(
+        "this build changes history: the records {first} to {last} give other replies or events than before this start, so this replica \
+         does not serve. Go back to the former build. Or keep the old behaviour, and put the change under a new `VERSION`. Or accept that \
+         acknowledged results change: start once with --accept-changed-history {former_build} (`NodeBuilder::accept_changed_history`)"
+    )]
+    ChangedHistory {
+        /// The log index of the first record that may differ.
+        first: u64,
+        /// The log index of the last one.
+        last: u64,
+        /// The number with which a start accepts this change.
+        former_build: u64,
+    },
+    /// A new build has not yet applied all old records again, so it may still turn out to [change history](Stopped::ChangedHistory). The
+    /// replica refuses calls meanwhile. A node never ends for this reason.
+    #[error("this build has not confirmed the results of the former one yet")]
+    Unconfirmed,
     /// An internal error that should never happen.
     #[error("the node failed: {0}")]
     Internal(String),
@@ -262,6 +281,12 @@ impl Stopped {
             Stopped::Refused(_) => "the node has stopped because it may not take part in the cluster",
             Stopped::Removed(_) => "the node was removed from the cluster",
             Stopped::Diverged { .. } => "the node has stopped because its state differs from the others",
+            Stopped::ChangedHistory { .. } => {
+                "the node does not serve because its build changes acknowledged results"
+            }
+            Stopped::Unconfirmed => {
+                "the node does not serve until its new build has applied the old records again"
+            }
             Stopped::Internal(_) => "the node has stopped because it failed",
         }
     }

@@ -10,6 +10,7 @@ use super::hosted::Hosted;
 use super::leading::keep_state_limit;
 use super::readiness::Readiness;
 use crate::collections::{CollectMap, SmallMap};
+use crate::error::Stopped;
 use crate::format::directory::{Directory, Name, tombstone};
 use crate::format::identity::GroupId;
 use crate::instance::Instance;
@@ -206,6 +207,7 @@ fn status(instance: &Instance) -> ReplicaStatus {
         activity: ReplicaActivity::Awake,
     };
     match instance.stop.refusal() {
+        Some(Stopped::Unconfirmed) => ReplicaStatus { activity: ReplicaActivity::Starting, ..running },
         Some(reason) => {
             let activity = ReplicaActivity::Stopped(instance.stop.summary(&reason));
             ReplicaStatus { role: Role::Follower, leader: None, activity, ..running }

@@ -119,6 +119,8 @@ pub struct Config {
     pub audit_states_every: Option<u64>,
     /// Identifies the program. Only nodes with the same value can outvote this one. `lovebird::NodeBuilder` takes it from the executable.
     pub build: u64,
+    /// A former build whose acknowledged results this one may change. See `lovebird::NodeBuilder::accept_changed_history`.
+    pub accepts_changed_history: Option<u64>,
     /// Interval of the leader's heartbeats. Keep it at a fifth of the election timeout or more: an answer must arrive within it, and
     /// it grows only together with that timeout.
     pub heartbeat: Duration,
@@ -204,6 +206,7 @@ impl Default for Config {
             audit: Audit::default(),
             audit_states_every: None,
             build: 0,
+            accepts_changed_history: None,
             heartbeat: Duration::from_millis(100),
             election: Duration::from_millis(500),
             wall_clock: runtime::unix_time,

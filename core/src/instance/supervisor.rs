@@ -9,17 +9,19 @@
 //! - It gets a parked replica going again ([`skips`]).
 //! - It replaces a leader whose process has died ([`failover`]).
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::{Instance, failover, heirs, skips};
 use crate::error::Stopped;
 use crate::format::entry::EntryId;
+use crate::format::identity::{RaftId, Standing};
 use crate::members::activation::NextAttempt;
 use crate::members::replace_lost_disk::{is_replacing, replace_lost_disk};
 use crate::ports::runtime::lock;
-use crate::ports::runtime::{self, Instant};
-use crate::ports::transport::{AppendRequest, Role};
+use crate::ports::runtime::{self, Instant, join_all};
+use crate::ports::transport::{AppendRequest, Role, calls};
 use crate::raft::snapshots::Provenance;
 use crate::write::planner::Planner;
 
@@ -139,6 +141,7 @@ impl Supervisor {
         let is_first = consensus.on_demand().is_none();
         let mut replaces_disk = formation.replaces() || !is_first;
         let mut was_member = false;
+        let mut has_resigned = false;
         let now = Instant::now();
         let mut progress = Progress { reached: 0, at: now, tolerance: 1, handed_over: now };
         loop {
@@ -163,7 +166,9 @@ impl Supervisor {
             let mut next_attempt = NextAttempt::AfterNews;
             match role {
                 // After a failure, the next round tries again.
-                Role::Leader if stop.suspension().is_some() => drop(changer.hand_over.run(None).await),
+                Role::Leader if stop.suspension().is_some() => {
+                    has_resigned |= self.resign(has_resigned).await
+                }
                 Role::Leader if self.is_stuck(&mut progress) => self.hand_over(&mut progress).await,
                 Role::Leader => {
                     changer.finish().await;
@@ -198,6 +203,33 @@ impl Supervisor {
                 return;
             }
         }
+    }
+
+    /// Hands over the leadership of a suspended replica. Returns whether another node has taken it.
+    ///
+    /// A new build can suspend all replicas, and the leadership must not go round for ever. So a replica to which it has come back passes
+    /// it only to one that serves.
+    async fn resign(&self, has_resigned: bool) -> bool {
+        let successors = if has_resigned { Some(self.serving_voters().await) } else { None };
+        successors.as_ref().is_none_or(|successors| !successors.is_empty())
+            && self.instance.changer.hand_over.run(successors).await.is_ok()
+    }
+
+    async fn serving_voters(&self) -> BTreeSet<RaftId> {
+        let Instance { consensus, peers, .. } = &*self.instance;
+        let membership = &consensus.membership();
+        let others = membership.members.keys().copied().filter(|id| *id != peers.local());
+        let voters = others.filter(|id| membership.standing(*id) == Standing::Voter);
+        let asking: Vec<_> = voters
+            .map(|id| async move {
+                // Only a replica that serves answers this call.
+                let voter = peers.endpoint_of(id, membership);
+                let answer =
+                    peers.in_time(id, self.election, calls::verdicts(&*voter, peers.route(id))).await;
+                matches!(answer, Ok(Ok(_))).then_some(id)
+            })
+            .collect();
+        join_all(asking).await.into_iter().flatten().collect()
     }
 
     /// Whether this node's service is stuck. There are two cases. First, the replica has committed entries to apply, but has made no

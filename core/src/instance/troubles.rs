@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::Instance;
+use crate::error::Stopped;
 use crate::format::drain::Stage;
 use crate::monitoring::troubles::{LookUp, Trouble, Troubles};
 use crate::replica::guard::Obstacle;
@@ -14,7 +15,10 @@ impl Instance {
         let lacks_leader = self.consensus.on_demand().is_some() && !self.seems_available();
         // The replica knows these for certain, so they need not wait for the monitor's next sample.
         let own = [
-            self.stop.refusal().map(|_| Trouble::Stopped),
+            self.stop.refusal().map(|reason| match reason {
+                Stopped::Unconfirmed => Trouble::Behind,
+                _ => Trouble::Stopped,
+            }),
             (self.replica.stage() == Stage::Retired).then_some(Trouble::Retired),
             self.failed_record(),
             lacks_leader.then_some(Trouble::NoLeader),

@@ -37,6 +37,7 @@ use crate::repair::files::ClosedReplica;
 use crate::repair::{self, Mend, Upkeep};
 use crate::replica::digests::Digests;
 use crate::replica::guard::{Gate, Reload};
+use crate::replica::receipt_check::ReceiptCheck;
 use crate::replica::stop::Stop;
 use crate::replica::{Replica, Surroundings};
 use crate::service::Erased;
@@ -121,6 +122,10 @@ impl Foundation {
                 "this node's replica has differed from a majority at record {index}, and does not serve: run `{command}`"
             );
             servers.audit.suspend(index, text);
+        }
+        // Only a leader can tell a parked replica that the rest of its log is committed.
+        if servers.instance.stop.parking().is_some() {
+            servers.instance.consensus.wake();
         }
         Ok(servers)
     }
@@ -289,13 +294,7 @@ impl Foundation {
 
     /// Returns the log index at which this replica has differed from a majority, if it has. It must not serve then.
     async fn recall_audit(&self, base: &Base) -> Result<Option<u64>, StartError> {
-        // The replay must give the replies of the last run, unless a repair has just replaced the state.
-        if let Some(upkeep) = &self.upkeep {
-            let receipt = upkeep.receipts.get(&self.group).filter(|receipt| {
-                receipt.incarnation == self.identity.id.incarnation && self.mend != Mend::State
-            });
-            base.replica.digests().inspect(|digests| digests.expect(receipt.copied()));
-        }
+        base.replica.expect(self.receipt_check());
         // A node with a diverged first group starts only if it can repair that group.
         let diverged_at = stored_suspension(&self.metadata, self.group, self.identity.id, self.config.audit);
         if let Some(index) = diverged_at.filter(|_| self.scrub_signal().is_none() && !self.is_further()) {
@@ -306,6 +305,22 @@ impl Foundation {
         let loaded = self.snapshots.list().last().map(|newest| newest.index);
         base.provenance.recall(loaded, self.log.state().last_index).await.map_err(StartError::Storage)?;
         Ok(diverged_at)
+    }
+
+    /// The replay must give the replies of the last run, unless a repair has just replaced the state.
+    fn receipt_check(&self) -> ReceiptCheck {
+        let stored = self.upkeep.as_ref().and_then(|upkeep| upkeep.receipts.get(&self.group).copied());
+        let own = stored.filter(|receipt| receipt.incarnation == self.identity.id.incarnation);
+        let Some(receipt) = own.filter(|_| self.mend != Mend::State) else { return ReceiptCheck::Done };
+        let former_build =
+            receipt.origin.map(|origin| origin.build).filter(|build| *build != self.config.build);
+        // A parked replica takes no commands. So it could wait for ever for records that its log has lost.
+        let can_replay = receipt.last <= self.log.state().last_index;
+        match former_build {
+            Some(_) if former_build == self.config.accepts_changed_history => ReceiptCheck::Done,
+            Some(_) if can_replay && self.config.audit == Audit::Stop => ReceiptCheck::Binding(receipt),
+            _ => ReceiptCheck::Pending(receipt),
+        }
     }
 
     fn build_history(&self, base: &Base) -> Arc<History> {

@@ -160,7 +160,7 @@ impl UntypedNode {
     /// Waits until the node has stopped. A node that has diverged counts only after its shutdown.
     pub(super) async fn stopped(&self) -> Stopped {
         let reason = self.first.stop.wait().await;
-        self.first.stop.suspension().filter(|_| reason == Stopped::Shutdown).unwrap_or(reason)
+        self.first.stop.divergence().filter(|_| reason == Stopped::Shutdown).unwrap_or(reason)
     }
 
     fn mender(&self) -> Option<Mender> {

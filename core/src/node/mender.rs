@@ -79,6 +79,9 @@ impl Mender {
 
     async fn repair_replica(&self, group: GroupId, keeps_state: bool) -> Result<String, String> {
         match (self.running(group), keeps_state) {
+            (Some(servers), true) if let Some(reason) = servers.instance.stop.parking() => {
+                Err(format!("{}: `lovebird status` names the ways on", reason.summary()))
+            }
             (Some(servers), true) if servers.instance.replica.is_suspended() => {
                 servers.resume(true).await?;
                 Ok("it serves again with its own state. Until the node restarts, its audit only warns"

@@ -1,5 +1,5 @@
 //! Saves digests of the replies that a node's replicas have given. At its next start, the node applies the same records again. If they give
-//! other replies then, a new build has changed a rule without a new version.
+//! other replies then, a new build has changed a rule without a new version ([`crate::replica::receipt_check`]).
 //!
 //! The same file says how far the log was synced, with or without the audit. Only that shows a log whose end was
 //! replaced by zeros.
@@ -44,9 +44,10 @@ fn collect(mender: &Mender, saved: &Receipts) -> Receipts {
     // A group that has not started yet keeps its receipt.
     let mut receipts = saved.clone();
     for servers in mender.replicas() {
-        let Instance { group, identity, replica, .. } = &*servers.instance;
-        let digests = replica.digests().filter(|_| !replica.is_suspended());
-        match digests.and_then(|digests| digests.receipt(identity.id.incarnation, replica.snapshot_index())) {
+        let Instance { group, identity, replica, stop, .. } = &*servers.instance;
+        let digests = replica.digests().filter(|_| !stop.is_overruled());
+        let (incarnation, build) = (identity.id.incarnation, servers.audit.build);
+        match digests.and_then(|digests| digests.receipt(incarnation, build, replica.snapshot_index())) {
             Some(receipt) => receipts.insert(*group, receipt),
             None => receipts.remove(group),
         };

@@ -81,6 +81,17 @@ pub struct Receipt {
     pub last: u64,
     /// The digest of the records between them.
     pub digest: u64,
+    /// `None` if the build is unknown, as in a receipt of release 0.2.4.
+    pub origin: Option<Origin>,
+}
+
+/// Lets a later run tell a changed rule from the changed order of a `HashSet`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Origin {
+    /// The build that has given the replies and events.
+    pub build: u64,
+    /// Like [`Receipt::digest`], but the same for each order of the bytes within an entry.
+    pub unordered_digest: u64,
 }
 
 /// The receipt of each group.

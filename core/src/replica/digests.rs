@@ -12,9 +12,10 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::lock;
+use super::receipt_check::ReceiptCheck;
 use crate::format::directory::mix;
 use crate::planted::{self, Bug};
-use crate::ports::medium::Receipt;
+use crate::ports::medium::{Origin, Receipt};
 use crate::ports::runtime::{self, Instant, Worker};
 use crate::ports::transport::{EntryOutcomes, Probe, Proof};
 use crate::service::machine::Machine;
@@ -39,6 +40,47 @@ const RECENT_BYTES_MAX: usize = 16 << 20;
 /// Memory of a kept entry, or of the events of a record, beside their bytes.
 const OVERHEAD_BYTES: usize = 128;
 
+/// The running sums of the entries' hashes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Sums {
+    pub(super) exact: u64,
+    /// Ignores the order of the bytes within the replies of an entry, and within the events of a record. Only receipts use it.
+    pub(super) unordered: u64,
+}
+
+impl Sums {
+    fn since(self, before: Sums) -> Sums {
+        Sums {
+            exact: self.exact.wrapping_sub(before.exact),
+            unordered: self.unordered.wrapping_sub(before.unordered),
+        }
+    }
+}
+
+/// The sum of some bytes, and that of their squares. Their order changes neither, but any other change of one or two bytes shows.
+///
+/// Each reply passes through here. With sums of 16 bits, one vector instruction takes eight bytes.
+#[derive(Clone, Copy, Default)]
+struct ByteSums {
+    plain: u16,
+    squares: u16,
+}
+
+impl ByteSums {
+    fn with(mut self, bytes: &[u8]) -> Self {
+        for byte in bytes.iter().copied().map(u16::from) {
+            self.plain = self.plain.wrapping_add(byte);
+            self.squares = self.squares.wrapping_add(byte.wrapping_mul(byte));
+        }
+        self
+    }
+
+    /// Binds the sums to a log index. Stored receipts depend on this function.
+    fn hash(self, index: u64) -> u64 {
+        mix(index.rotate_left(32) ^ (u64::from(self.plain) << 16 | u64::from(self.squares)))
+    }
+}
+
 /// The digests of one replica.
 #[derive(Debug)]
 pub(crate) struct Digests {
@@ -50,7 +92,7 @@ pub(crate) struct Digests {
 #[derive(Debug, Default)]
 struct State {
     /// The log index at the end of each recent entry, and the running sum there. Never empty.
-    sums: VecDeque<(u64, u64)>,
+    sums: VecDeque<(u64, Sums)>,
     recent: VecDeque<RecentEntry>,
     recent_bytes: usize,
     /// The log index of each recent mark, and the digest of its state. `None` while a thread computes it.
@@ -66,10 +108,8 @@ struct State {
     has_fetched: bool,
     distrusts_others: bool,
     /// The log index of each of the latest snapshots, and the running sum there.
-    anchors: VecDeque<(u64, u64)>,
-    /// The receipt of the last run, until this run has confirmed it. `is_contradicted` says that this run has given other replies.
-    earlier: Option<Receipt>,
-    is_contradicted: bool,
+    anchors: VecDeque<(u64, Sums)>,
+    check: ReceiptCheck,
 }
 
 #[derive(Debug)]
@@ -86,6 +126,8 @@ pub(crate) struct EntryDigest {
     /// The result must not depend on where a job ends. So replies and events have a checksum each.
     replies_crc: u32,
     events_crc: u32,
+    unordered_replies: ByteSums,
+    unordered_events: u64,
     replies: Vec<u8>,
     events: Vec<(u64, Bytes)>,
     event_bytes: usize,
@@ -101,6 +143,7 @@ impl EntryDigest {
     /// Adds the next replies.
     pub(crate) fn add_replies(&mut self, batch: &[u8]) {
         self.replies_crc = crc32c::crc32c_append(self.replies_crc, batch);
+        self.unordered_replies = self.unordered_replies.with(batch);
         let kept = batch.len().min(ENTRY_BYTES_MAX - self.replies.len());
         self.replies.extend_from_slice(&batch[..kept]);
         self.is_cut |= kept < batch.len();
@@ -110,6 +153,7 @@ impl EntryDigest {
     pub(crate) fn add_events(&mut self, index: u64, batch: &Bytes) {
         self.events_crc =
             crc32c::crc32c_append(crc32c::crc32c_append(self.events_crc, &index.to_le_bytes()), batch);
+        self.unordered_events ^= ByteSums::default().with(batch).hash(index);
         self.event_bytes += OVERHEAD_BYTES + batch.len();
         if self.event_bytes <= ENTRY_BYTES_MAX {
             self.events.push((index, batch.clone()));
@@ -121,7 +165,8 @@ impl EntryDigest {
 
 impl Digests {
     pub(crate) fn new(mark_records: Option<u64>) -> Self {
-        let state = State { sums: [(0, 0)].into(), anchors: [(0, 0)].into(), ..State::default() };
+        let start = [(0, Sums::default())];
+        let state = State { sums: start.into(), anchors: start.into(), ..State::default() };
         Digests { mark_records: mark_records.map(|records| records.max(1)), state: Mutex::new(state) }
     }
 
@@ -148,6 +193,9 @@ impl Digests {
         }
         state.sums.push_back((index, sum));
         state.anchors = [(index, sum)].into();
+        if state.check.awaited().is_some_and(|receipt| receipt.after != index) {
+            state.check = ReceiptCheck::Done;
+        }
     }
 
     /// Forgets all digests, because the state that gave them was replaced.
@@ -156,7 +204,7 @@ impl Digests {
         let mut state = lock(&self.state);
         state.pinned.clear();
         state.marks.retain(|(_, digest)| digest.is_none());
-        (state.earlier, state.is_contradicted) = (None, false);
+        state.check = ReceiptCheck::Done;
     }
 
     /// Remembers the sum at a snapshot.
@@ -170,26 +218,34 @@ impl Digests {
         }
     }
 
-    /// Called before the replica applies its log again.
-    pub(crate) fn expect(&self, receipt: Option<Receipt>) {
-        lock(&self.state).earlier = receipt;
+    /// Returns the new value.
+    pub(super) fn change_check(&self, change: impl FnOnce(ReceiptCheck) -> ReceiptCheck) -> ReceiptCheck {
+        let check = &mut lock(&self.state).check;
+        *check = change(*check);
+        *check
     }
 
-    /// The receipt of the last run, if the same records have given other replies or events in this run.
-    pub(crate) fn contradicted(&self) -> Option<Receipt> {
-        let state = lock(&self.state);
-        state.earlier.filter(|_| state.is_contradicted)
+    /// The receipt of the last run, if this run differs from it in a way that only deserves a warning.
+    pub(crate) fn doubted(&self) -> Option<Receipt> {
+        match lock(&self.state).check {
+            ReceiptCheck::Reordered(receipt) | ReceiptCheck::Differs(receipt) => Some(receipt),
+            _ => None,
+        }
     }
 
     /// The receipt for the records after the snapshot at the log index `after`. An earlier receipt stays until a run confirms it.
-    pub(crate) fn receipt(&self, incarnation: u64, after: u64) -> Option<Receipt> {
+    pub(crate) fn receipt(&self, incarnation: u64, build: u64, after: u64) -> Option<Receipt> {
         let state = lock(&self.state);
         let (last, sum) = state.last();
         let current = || {
-            Some(Receipt { incarnation, after, last, digest: sum.wrapping_sub(state.sum_at_anchor(after)?) })
+            let Sums { exact, unordered } = sum.since(state.sum_at_anchor(after)?);
+            // The nodes of a test cluster have no build.
+            let origin = (build != 0).then_some(Origin { build, unordered_digest: unordered });
+            Some(Receipt { incarnation, after, last, digest: exact, origin })
         };
         state
-            .earlier
+            .check
+            .unconfirmed()
             .filter(|earlier| earlier.after == after)
             .or_else(current)
             .filter(|receipt| receipt.last > after)
@@ -208,6 +264,7 @@ impl Digests {
     /// Adds an entry whose last record has the log index `last`.
     pub(super) fn add(&self, last: u64, entry: EntryDigest) {
         let hash = entry.hash(last);
+        let unordered_hash = entry.unordered_replies.hash(last) ^ mix(entry.unordered_events);
         let bytes = 2 * size_of::<RecentEntry>()
             + OVERHEAD_BYTES
             + entry.replies.capacity()
@@ -215,16 +272,15 @@ impl Digests {
         let outcomes =
             EntryOutcomes { replies: entry.replies.into(), events: entry.events, is_cut: entry.is_cut };
         let mut state = lock(&self.state);
-        let sum = state.last().1.wrapping_add(hash);
+        let Sums { exact, unordered } = state.last().1;
+        let sum = Sums { exact: exact.wrapping_add(hash), unordered: unordered.wrapping_add(unordered_hash) };
         if state.sums.len() >= SUMS_MAX {
             state.sums.pop_front();
         }
         state.sums.push_back((last, sum));
-        if let Some(earlier) = state.earlier.filter(|earlier| earlier.last == last) {
-            state.is_contradicted = state
-                .sum_at_anchor(earlier.after)
-                .is_some_and(|before| sum.wrapping_sub(before) != earlier.digest);
-            state.earlier = state.is_contradicted.then_some(earlier);
+        if let Some(receipt) = state.check.awaited().filter(|receipt| receipt.last <= last) {
+            let before = state.sum_at_anchor(receipt.after).filter(|_| receipt.last == last);
+            state.check = state.check.concluded(before.map(|before| sum.since(before)));
         }
         state.recent.push_back(RecentEntry { last, at: Instant::now(), bytes, outcomes });
         state.recent_bytes += bytes;
@@ -343,7 +399,7 @@ impl Digests {
                     return missing(last);
                 }
                 let ((after, before), (last, sum)) = (sums[from], sums[to - 1]);
-                Proof::Digest(Probe::Outcomes { after, last }, sum.wrapping_sub(before))
+                Proof::Digest(Probe::Outcomes { after, last }, sum.since(before).exact)
             }
             Probe::State(index) => match state.marks.iter().find(|(at, _)| *at == index) {
                 Some((_, digest)) => digest.map_or(Proof::Later, |digest| Proof::Digest(probe, digest)),
@@ -375,11 +431,11 @@ impl Digests {
 }
 
 impl State {
-    fn sum_at_anchor(&self, index: u64) -> Option<u64> {
+    fn sum_at_anchor(&self, index: u64) -> Option<Sums> {
         self.anchors.iter().find(|anchor| anchor.0 == index).map(|anchor| anchor.1)
     }
 
-    fn last(&self) -> (u64, u64) {
+    fn last(&self) -> (u64, Sums) {
         self.sums[self.sums.len() - 1]
     }
 

@@ -50,6 +50,7 @@ impl Replica {
             });
             let (rest, applied) = self.watched(job).await?;
             backlog = rest;
+            self.follow_receipt_check();
             // A wait may last long, and a jump needs the lock to end it. So only a mere pause keeps the lock.
             held_lock = (backlog.end == StepEnd::Paused).then_some(turn);
             // Wake the readers that wait for these records, and then answer the writers.

@@ -28,6 +28,8 @@ pub(crate) mod migration;
 mod timer;
 pub(crate) mod tap;
 pub(crate) mod digests;
+pub(crate) mod receipt_check;
+mod parking;
 mod drain;
 mod jobs;
 mod snapshot_policy;
@@ -242,6 +244,8 @@ pub(crate) struct Replica {
     snapshot_index: AtomicU64,
     /// Whether consensus is applying the log as a part of its start.
     pub(crate) is_starting: AtomicBool,
+    /// Whether the replica is [parked](parking) until its replay has passed the receipt of another build.
+    is_unconfirmed: AtomicBool,
     trial: tokio::sync::Mutex<migration::Trial>,
     stop: Arc<Stop>,
 }
@@ -283,6 +287,7 @@ impl Replica {
             growth: Growth::new(policy),
             snapshot_index: AtomicU64::new(0),
             is_starting: AtomicBool::new(false),
+            is_unconfirmed: AtomicBool::new(false),
             trial: tokio::sync::Mutex::default(),
             stop,
         }
@@ -412,7 +417,7 @@ impl Replica {
         self.stop.get().is_some()
     }
 
-    /// Whether the audit has [suspended](stop) this replica.
+    /// Whether this replica is [suspended](stop).
     pub(crate) fn is_suspended(&self) -> bool {
         self.stop.suspension().is_some()
     }

@@ -58,7 +58,9 @@ impl Replica {
             live.tap.clear();
             live.digests.iter().for_each(|digests| digests.disown(position.numbering.last_index));
         })
-        .await
+        .await?;
+        self.release_from_receipt();
+        Ok(())
     }
 }
 

@@ -83,7 +83,7 @@ impl Replica {
     /// Captures the state and the sessions for a snapshot.
     ///
     /// # Errors
-    /// Fails if nothing was applied yet, if the user's code panics, or if the replica has ended.
+    /// Fails if nothing was applied yet, if the user's code panics, or if the replica is [parked](super::parking) or has ended.
     pub(crate) async fn capture(&self) -> io::Result<CapturedState> {
         self.capture_with(false).await
     }
@@ -92,6 +92,9 @@ impl Replica {
     pub(super) async fn capture_with(&self, image: bool) -> io::Result<CapturedState> {
         let (cluster, group) = (self.cluster, self.group);
         let _whole = self.whole_entries.lock().await;
+        if let Some(reason) = self.stop.parking() {
+            return Err(io::Error::other(reason.summary()));
+        }
         let applied = self.growth.applied();
         let captured = self.run(JobSize::Large, move |machine, applying| {
             let position = lock(&applying.position).clone();
@@ -167,6 +170,7 @@ impl Replica {
             .await;
         let index = restored.map_err(io::Error::other)??;
         self.snapshot_taken(index, self.growth.applied());
+        self.follow_receipt_check();
         self.publish();
         self.telemetry().snapshot_restored(index, bytes);
         Ok(())

@@ -1,7 +1,8 @@
 //! The reason why a node stopped. If there are several reasons, the first one is kept.
 //!
 //! The audit only *suspends* a replica, which can be undone. Its log is sound, so it still stores entries and votes. But nothing that comes
-//! from its state leaves it: no reply, answer, snapshot or wake. If it is elected, it hands over at once.
+//! from its state leaves it: no reply, answer, snapshot or wake. If it is elected, it hands over at once. A replica also suspends itself while
+//! it is [parked](super::parking).
 
 use std::sync::Mutex;
 
@@ -25,7 +26,15 @@ struct State {
     reason: Option<Stopped>,
     /// The log index of the difference for which the audit has suspended the replica.
     suspension: Option<u64>,
+    /// The reason why the receipt of the last run keeps the replica parked.
+    receipt: Option<Stopped>,
     waiters: Vec<oneshot::Sender<Stopped>>,
+}
+
+impl State {
+    fn parking(&self) -> Option<Stopped> {
+        self.receipt.clone()
+    }
 }
 
 impl Stop {
@@ -80,8 +89,31 @@ impl Stop {
         self.changes.raise();
     }
 
+    /// `None` says that the receipt of the last run no longer keeps the replica parked.
+    pub(super) fn park_for_receipt(&self, reason: Option<Stopped>) {
+        let before = std::mem::replace(&mut lock(&self.state).receipt, reason.clone());
+        if before != reason {
+            self.changes.raise();
+        }
+    }
+
+    pub(crate) fn parking(&self) -> Option<Stopped> {
+        lock(&self.state).parking()
+    }
+
+    /// Whether a majority has outvoted the replica, or it has applied a skipped record. Its replies then bind nobody.
+    pub(crate) fn is_overruled(&self) -> bool {
+        lock(&self.state).suspension.is_some()
+    }
+
     pub(crate) fn suspension(&self) -> Option<Stopped> {
-        lock(&self.state).suspension.map(|index| Stopped::Diverged { index })
+        let state = lock(&self.state);
+        state.suspension.map(|index| Stopped::Diverged { index }).or_else(|| state.parking())
+    }
+
+    /// Like [`Stop::suspension`], but only for a reason that does not pass by itself.
+    pub(crate) fn divergence(&self) -> Option<Stopped> {
+        self.suspension().filter(|reason| *reason != Stopped::Unconfirmed)
     }
 
     /// The reason why the replica serves nobody: it has stopped, or is suspended.

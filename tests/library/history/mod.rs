@@ -6,6 +6,7 @@ mod audit;
 mod disputes;
 mod repairs;
 mod unsound_programs;
+mod changed_history;
 mod slow_services;
 mod keeping;
 mod new_disks;

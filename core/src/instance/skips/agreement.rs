@@ -134,7 +134,14 @@ impl Instance {
     /// This replica's own testimony. It has none until its peers have confirmed that its directory is no older copy.
     pub(crate) async fn testify(&self, inquiry: Inquiry) -> Option<Testimony> {
         self.formation.takes_part().then_some(())?;
-        self.at_gate(move |gate, stored| gate.testify(inquiry, stored)).await.ok()
+        let mut testimony = self.at_gate(move |gate, stored| gate.testify(inquiry, stored)).await.ok()?;
+        // A failure on a state that has diverged says nothing about the record.
+        if let Testimony::Open { failure, .. } = &mut testimony
+            && self.replica.is_suspended()
+        {
+            *failure = None;
+        }
+        Some(testimony)
     }
 
     /// Returns whether the member has confirmed the verdict.
