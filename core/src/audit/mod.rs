@@ -176,14 +176,20 @@ impl Audited {
         self.outvoted().contains(&self.id.node) && !lock(&self.state).is_pardoned
     }
 
-    /// Whether the node should now repair this replica by itself. Memory that fails twice in an hour needs an operator.
-    pub(crate) fn begins_repair(&self) -> bool {
-        let state = &mut *lock(&self.state);
+    /// Whether the audit has stopped this replica, and replays have shown that only its memory is to blame.
+    pub(crate) fn has_damaged_memory(&self) -> bool {
         let is_damaged =
             |found: &Finding| found.divergence.has_stopped && found.verdict == Some(Verdict::DamagedMemory);
-        let begins = state.findings.iter().any(is_damaged) && !is_recent(state.repaired);
-        state.repaired = begins.then(Instant::now).or(state.repaired);
-        begins
+        lock(&self.state).findings.iter().any(is_damaged)
+    }
+
+    /// Whether the node may repair this replica by itself. One that diverges twice in an hour needs an operator.
+    pub(crate) fn may_repair(&self) -> bool {
+        !is_recent(lock(&self.state).repaired)
+    }
+
+    pub(crate) fn note_repair(&self) {
+        lock(&self.state).repaired = Some(Instant::now());
     }
 
     /// Suspends the replica, and tells the operator.

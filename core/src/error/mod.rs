@@ -233,16 +233,34 @@ pub enum Stopped {
     #[error("{0}")]
     Removed(StartErrorText),
     /// A majority of the replicas has come to other results than this one. The replica serves nobody, but keeps its data, still stores
-    /// the log, and answers `lovebird audit`. `lovebird repair` lets it serve again. A node that does not repair itself refuses to start
-    /// with such a replica of group 0, unless the audit only warns.
+    /// the log, and answers `lovebird audit`. `lovebird repair` lets it serve again. A restart does not, unless the audit only warns.
     #[error(
-        "this replica differs from a majority of the replicas at record {index}. The log is not affected. To start the node without \
-         serving this state, run `lovebird repair --data DIRECTORY` first. The node then logs the command that repairs the \
-         replica. To serve the state all the same, start the node with `Audit::Warn`"
+        "this replica differs from a majority of the replicas at record {index}. The log is not affected. While the node runs, \
+         `lovebird repair` gives it the state of the others"
     )]
     Diverged {
         /// The log index of the first record that is known to differ.
         index: u64,
+    },
+    /// The leader has fired a timer that this replica does not have. The replica waits before that record, and serves nobody. Its node
+    /// stays up, and a repair gives it the state of the others.
+    #[error(
+        "record {index} is a wake, but no timer is due here. Either `snapshot` or `restore` leaves out a part of the state, or \
+         `next_wake` is not deterministic, or this build has other timers than the leader's"
+    )]
+    TimersDiffer {
+        /// The log index of the wake.
+        index: u64,
+    },
+    /// This build cannot decode a committed command. The replica waits before it, and serves nobody. Its node stays up.
+    #[error(
+        "this build cannot decode record {index} ({cause}): start a build that has the type of this command"
+    )]
+    Undecodable {
+        /// The log index of the command.
+        index: u64,
+        /// The decoder's message.
+        cause: String,
     },
     /// A new build gives other replies or events for old records than the former build has given. The replica serves nobody and takes no
     /// snapshot, but its node stays up. So the former build can still continue from the same data.
@@ -284,6 +302,10 @@ impl Stopped {
             Stopped::ChangedHistory { .. } => {
                 "the node does not serve because its build changes acknowledged results"
             }
+            Stopped::TimersDiffer { .. } => {
+                "the node does not serve because its timers differ from the leader's"
+            }
+            Stopped::Undecodable { .. } => "the node does not serve because its build cannot decode a record",
             Stopped::Unconfirmed => {
                 "the node does not serve until its new build has applied the old records again"
             }

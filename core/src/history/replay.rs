@@ -10,6 +10,7 @@ use thiserror::Error;
 
 use super::MakeService;
 use super::stamps::{Stamp, Stamps};
+use crate::error::Stopped;
 use crate::format::entry::Entry;
 use crate::format::fence::FenceState;
 use crate::format::identity::ClusterId;
@@ -86,6 +87,10 @@ impl From<Fault> for ReplayError {
         match fault {
             Fault::Inconsistent(text) => ReplayError::failed(text),
             Fault::Outdated { summary, cause } => ReplayError::Failed { summary, cause },
+            Fault::Misfit(Stopped::Undecodable { index, cause }) => {
+                ReplayError::caused(format!("this build cannot decode record {index}"), cause)
+            }
+            Fault::Misfit(reason) => ReplayError::failed(reason.to_string()),
             Fault::Panic { index, panic } => {
                 ReplayError::caused(format!("the service panicked on record {index}"), panic)
             }

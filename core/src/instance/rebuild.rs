@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::skips::jump::jump;
 use super::{Instance, Servers};
 use crate::ports::runtime;
 use crate::raft::snapshots::borrow::Use;
@@ -11,6 +12,27 @@ use crate::repair::lenders::Lenders;
 const STALL_MAX: Duration = Duration::from_secs(10);
 
 impl Servers {
+    /// Whether the node should now repair this replica by itself. It does so at most once an hour.
+    pub(crate) async fn begins_repair(&self) -> bool {
+        let stop = &self.instance.stop;
+        let is_due = match stop.curable_misfit() {
+            // Without a majority, nobody knows whether this replica's timers are wrong, or the leader's.
+            Some(index) => self.audit.may_repair() && self.has_majority_passed(index).await,
+            None => stop.parking().is_none() && self.audit.has_damaged_memory() && self.audit.may_repair(),
+        };
+        if is_due {
+            self.audit.note_repair();
+        }
+        is_due
+    }
+
+    async fn has_majority_passed(&self, index: u64) -> bool {
+        let Instance { identity, group, peers, .. } = &*self.instance;
+        let mut lenders = Lenders::nodes(peers.first()).await.of_group(*group, identity.id).await;
+        lenders.0.retain(|lender| lender.status.applied >= index);
+        lenders.check_majority().is_ok()
+    }
+
     /// Rebuilds the replica, unless that would cost its group retained records.
     pub(crate) async fn repair(&self) -> Result<String, String> {
         let history = &self.instance.history;
@@ -57,6 +79,9 @@ impl Servers {
         if self.instance.leads() {
             changer.hand_over.run(None).await.map_err(|refusal| refusal.reason)?;
         }
+        if let Some(index) = replica.misfit_ahead() {
+            return self.pass_over(index).await;
+        }
         // The old state goes aside as a snapshot. A damaged state may be impossible to write.
         drop(self.instance.snapshots.take_now().await);
         let _no_snapshots = replica.rebuilding.write().await;
@@ -79,12 +104,28 @@ impl Servers {
         replica.snapshot_taken(meta.numbering.last_index, replica.applied_amount());
         history.forget_replays();
         self.resume(false).await?;
+        if let Some(reason) = self.instance.stop.misfit() {
+            return Err(format!("with the state of node {lender}, {}", reason.summary()));
+        }
         crate::sometimes!("a running replica gets the state of another one");
         let aside = if replica.is_topic { "" } else { ", and moved the old snapshots aside" };
         let text =
             format!("copied the state at log index {} from node {lender}{aside}", meta.numbering.last_index);
         replica.telemetry().repaired(&text);
         Ok(text)
+    }
+
+    /// The replica cannot apply the record `index`, so it takes a state from after it.
+    async fn pass_over(&self, index: u64) -> Result<String, String> {
+        let next_entry = self.instance.replica.position().last.map_or(0, |last| last.raft_index + 1);
+        self.instance.consensus.wake();
+        let jumping = jump(&self.instance, &self.receiving.provenance, index, next_entry);
+        jumping.await.map_err(|error| error.to_string())?;
+        if self.instance.replica.misfit_ahead() == Some(index) {
+            return Err(format!("no snapshot covers record {index} yet"));
+        }
+        self.resume(false).await?;
+        Ok(format!("copied a state from after record {index}"))
     }
 
     /// Ends a suspension, also for later runs. `is_pardoned` says that the replica keeps its state.

@@ -9,7 +9,7 @@ use super::serving::{start_servers, start_writes};
 use super::supervisor::LeaderContact;
 use super::{Config, Instance, Servers, Tasks, spawn_critical};
 use crate::audit::{Audit, stored_suspension};
-use crate::error::{StartError, Stopped};
+use crate::error::StartError;
 use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::identity::{GroupId, Identity, NodeId};
 use crate::formation::{Formation, IfEmpty, listen_time};
@@ -295,11 +295,7 @@ impl Foundation {
     /// Returns the log index at which this replica has differed from a majority, if it has. It must not serve then.
     async fn recall_audit(&self, base: &Base) -> Result<Option<u64>, StartError> {
         base.replica.expect(self.receipt_check());
-        // A node with a diverged first group starts only if it can repair that group.
         let diverged_at = stored_suspension(&self.metadata, self.group, self.identity.id, self.config.audit);
-        if let Some(index) = diverged_at.filter(|_| self.scrub_signal().is_none() && !self.is_further()) {
-            return Err(StartError::Stopped(Stopped::Diverged { index }));
-        }
         base.stop.suspend(diverged_at);
         // A state that was copied from another replica is no independent witness.
         let loaded = self.snapshots.list().last().map(|newest| newest.index);

@@ -28,7 +28,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 const LEAVING_CHECKS: u32 = 200;
 const LEAVING_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Number of attempts to rebuild a replica whose memory was damaged.
+/// Number of attempts to rebuild a replica that has diverged.
 const REBUILD_ATTEMPTS: u32 = 5;
 
 /// The parts of a node that repairs use.
@@ -208,13 +208,14 @@ impl Mender {
         }
     }
 
-    /// Rebuilds the replicas whose memory the audit has found damaged. Runs for ever.
+    /// Rebuilds the replicas that have diverged, if a copy is the right cure. Runs for ever.
     pub(super) async fn rebuild_damaged_states(self) {
         loop {
             runtime::sleep(PAUSE).await;
-            let damaged: Vec<_> =
-                self.replicas().into_iter().filter(|servers| servers.audit.begins_repair()).collect();
-            for servers in damaged {
+            for servers in self.replicas() {
+                if !servers.begins_repair().await {
+                    continue;
+                }
                 for attempt in 0..REBUILD_ATTEMPTS {
                     let Err(reason) = servers.repair().await else { break };
                     tracing::warn!(target: "lovebird", group = servers.instance.group, reason, "cannot repair a replica");

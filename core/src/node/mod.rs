@@ -316,8 +316,8 @@ impl<S: Service> Node<S> {
     ///
     /// A node that has stopped by itself still locks its directory. Shut the node down before you start another one on the same directory.
     ///
-    /// After [`Stopped::Diverged`], this returns only when you shut the node down. A repair can undo such a stop, and the node keeps the
-    /// evidence. [`Node::health`] shows such a stop at once.
+    /// If the replica has diverged, as with [`Stopped::Diverged`], this returns only when you shut the node down. A repair can undo such a
+    /// stop, and the node keeps the evidence. [`Node::health`] shows such a stop at once.
     pub async fn stopped(&self) -> Stopped {
         self.inner.stopped().await
     }

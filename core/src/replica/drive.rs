@@ -51,6 +51,7 @@ impl Replica {
             let (rest, applied) = self.watched(job).await?;
             backlog = rest;
             self.follow_receipt_check();
+            let is_misfit = backlog.end == StepEnd::Stalled && self.park_at_misfit();
             // A wait may last long, and a jump needs the lock to end it. So only a mere pause keeps the lock.
             held_lock = (backlog.end == StepEnd::Paused).then_some(turn);
             // Wake the readers that wait for these records, and then answer the writers.
@@ -64,7 +65,7 @@ impl Replica {
                     reason = self.stop.wait() => return Err(reason),
                     () = self.gate().changes.after(changes) => {}
                     // Without a stall, the record only waits for its turn among the groups.
-                    () = runtime::sleep(TURN_INTERVAL), if self.gate().stall().is_none() => {}
+                    () = runtime::sleep(TURN_INTERVAL), if !is_misfit && self.gate().stall().is_none() => {}
                 }
             }
             if planted::is(Bug::DropRestInPlace) && self.applying.placement.allows() {
@@ -103,7 +104,8 @@ impl Replica {
     pub(crate) async fn jump_to(&self, file: Arc<dyn SnapshotFile>) -> io::Result<bool> {
         let _whole = self.whole_entries.lock().await;
         // Once the replica goes on by itself, consensus may be installing a later snapshot.
-        if self.gate().stall().is_none() || Some(file.meta().last_entry()) <= self.position().last {
+        let waits = self.gate().stall().is_some() || self.misfit_ahead().is_some();
+        if !waits || Some(file.meta().last_entry()) <= self.position().last {
             return Ok(false);
         }
         self.applying.may_be_ahead.store(true, Ordering::SeqCst);

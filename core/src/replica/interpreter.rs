@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
+use crate::error::Stopped;
 use crate::format::codec::{Bincode, Codec, CodecError};
 use crate::format::entry::{Entry, EntryKind};
 use crate::format::fence::{FenceState, count};
@@ -56,6 +57,8 @@ pub(crate) enum Fault {
     Inconsistent(String),
     /// This build cannot apply the log. Only `cause` may contain user data.
     Outdated { summary: String, cause: Option<String> },
+    /// A record does not fit this state or this build, and has left no trace. The live replica [parks](super::parking) before it.
+    Misfit(Stopped),
     /// The service has panicked at this log index.
     Panic { index: u64, panic: String },
 }
@@ -145,11 +148,7 @@ impl Interpreter {
             // The leader has seen a due timer in exactly this state. If the service sees none, it differs from the leader's. Skipping the
             // wake would hide the difference.
             Effect::Wake if self.next_wake(machine)?.is_none_or(|due| due > after.time) => {
-                return Err(Fault::outdated(format!(
-                    "record {} is a wake, but no timer is due here. Either this build lacks the leader's timers, or \
-                     `next_wake` or `restore` is not deterministic",
-                    after.last_index
-                )));
+                return Err(Fault::Misfit(Stopped::TimersDiffer { index: after.last_index }));
             }
             _ => {}
         }
@@ -282,8 +281,7 @@ fn skip_undecodable(
 ) -> Result<(), Fault> {
     if library > 0 && !planted::is(Bug::SkipUnreadable) {
         crate::sometimes!("a node cannot decode a committed command, and stops");
-        let summary = format!("this build cannot decode record {index}");
-        return Err(Fault::Outdated { summary, cause: Some(error.to_string()) });
+        return Err(Fault::Misfit(Stopped::Undecodable { index, cause: error.to_string() }));
     }
     push_reply(replies, Err(&format!("no replica can decode the command, which had no effect: {error}")));
     Ok(())

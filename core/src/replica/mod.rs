@@ -135,6 +135,8 @@ struct AppliedState {
     /// `None` if the replica does not park, or has ended.
     reload: Mutex<Option<Arc<Reload>>>,
     undo: Mutex<Option<Undo>>,
+    /// The reason why the current job has ended before a record that does not fit.
+    misfit: Mutex<Option<Stopped>>,
     /// Whether the state may have entries that consensus has yet to pass to the replica.
     may_be_ahead: AtomicBool,
 }
@@ -162,6 +164,7 @@ impl AppliedState {
             gate: Arc::default(),
             reload: Mutex::default(),
             undo: Mutex::default(),
+            misfit: Mutex::default(),
             may_be_ahead: AtomicBool::new(false),
         }
     }
@@ -557,6 +560,7 @@ fn or_halt<T>(result: Result<T, Fault>) -> T {
         Fault::Outdated { summary, cause: Some(cause) } => {
             halt(Stopped::Outdated(format!("{summary} ({cause})")))
         }
+        Fault::Misfit(reason) => halt(reason),
         // The panic may have left the state half-changed. Its message was printed already.
         Fault::Panic { index, panic } => halt(Stopped::StateMachine { index, panic }),
     })

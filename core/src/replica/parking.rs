@@ -1,6 +1,11 @@
-//! Parks a replica whose new build contradicts the replies of its last run.
+//! Parks a replica that finds out by itself that it has diverged. A parked replica is [suspended](super::stop), and also takes no
+//! snapshot. So another build can still start from the same files.
 //!
-//! A parked replica is [suspended](super::stop), and also takes no snapshot. So its files stay as the former build has left them.
+//! A *misfit* is a record that the leader's state and build allow, but not this replica's: a wake without a due timer, or a command that
+//! cannot be decoded. The replica waits before it, until a [repair](crate::instance) gives it a later state. The gate knows nothing of
+//! that, so no member takes the record for a failed one.
+//!
+//! A new build may also contradict the replies of the last run:
 //!
 //! 1. A start with another build parks the replica before it applies anything, because nobody knows yet what the replay will give.
 //! 2. The replay passes the last record of the receipt. Usually, that happens before the node answers its first call.
@@ -9,14 +14,27 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::Replica;
 use super::receipt_check::ReceiptCheck;
+use super::{AppliedState, Replica, halt, lock};
 use crate::error::Stopped;
 use crate::monitoring::metrics;
 use crate::monitoring::troubles::Trouble;
 use crate::ports::medium::Receipt;
 
 const HISTORY_ALARM: &str = "history";
+const MISFIT_ALARM: &str = "misfit";
+
+impl AppliedState {
+    /// Called by the job that has met a misfit.
+    #[cold]
+    pub(super) fn note_misfit(&self, reason: Stopped) {
+        // In a simulated run, a misfit is a finding. A stop reports it at once, and with its cause.
+        if cfg!(madsim) {
+            halt(reason);
+        }
+        *lock(&self.misfit) = Some(reason);
+    }
+}
 
 impl Replica {
     /// Called before the replica applies its log again.
@@ -41,8 +59,7 @@ impl Replica {
         }
     }
 
-    /// Called when the receipt is confirmed, or when a repair has replaced the state.
-    pub(super) fn release_from_receipt(&self) {
+    fn release_from_receipt(&self) {
         self.is_unconfirmed.store(false, Ordering::SeqCst);
         if self.stop.parking().is_some() {
             self.telemetry().end_alarm(HISTORY_ALARM);
@@ -66,6 +83,51 @@ impl Replica {
         telemetry.labels.counter(metrics::AUDIT_MISMATCHES).increment(1);
         telemetry.raise(Trouble::Diverged, HISTORY_ALARM, text, Duration::MAX);
         self.stop.park_for_receipt(Some(reason));
+    }
+
+    /// Parks the replica if its last job has met a misfit, and returns whether it has.
+    pub(super) fn park_at_misfit(&self) -> bool {
+        let Some(reason) = lock(&self.applying.misfit).take() else { return false };
+        let repair = self.repair_command();
+        // The decoder's message may contain user data. So only the node's own log gets it.
+        let text = match &reason {
+            Stopped::Undecodable { index, cause } => {
+                crate::throttled!(error, index, cause, "a committed command cannot be decoded");
+                format!(
+                    "this build cannot decode record {index}, so this replica does not serve. Start a build that has the type of this \
+                     command: go back if this build has changed it, or upgrade if the others are newer. Or pass over the record with the \
+                     state of the others: `{repair}`"
+                )
+            }
+            _ => format!(
+                "{reason}. This replica does not serve. Correct the program, and give the replica the state of the others: `{repair}`"
+            ),
+        };
+        self.telemetry().raise(Trouble::Diverged, MISFIT_ALARM, text, Duration::MAX);
+        self.stop.park_for_misfit(Some(reason));
+        true
+    }
+
+    /// The log index of the misfit before which the replica waits.
+    pub(crate) fn misfit_ahead(&self) -> Option<u64> {
+        match self.stop.misfit()? {
+            Stopped::TimersDiffer { index } | Stopped::Undecodable { index, .. }
+                if index > self.reached() =>
+            {
+                Some(index)
+            }
+            _ => None,
+        }
+    }
+
+    /// Called when the state of another replica has replaced this one's.
+    pub(super) fn release(&self) {
+        self.release_from_receipt();
+        if self.stop.misfit().is_some() {
+            self.telemetry().end_alarm(MISFIT_ALARM);
+            self.stop.park_for_misfit(None);
+            self.gate().changes.raise();
+        }
     }
 
     fn repair_command(&self) -> String {

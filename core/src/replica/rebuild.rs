@@ -46,6 +46,7 @@ impl Replica {
             if let Err(error) = scratch.catch_up(machine.as_mut(), &*file, &*log, end) {
                 halt(Stopped::Storage(error.to_string()));
             }
+            *lock(&live.misfit) = lock(&scratch.misfit).take();
             // A parked replica begins its entry again.
             *lock(&live.begun) = None;
             or_halt_on_disk(live.gate.restored(position.numbering.last_index, scratch.gate.verdicts()));
@@ -59,13 +60,16 @@ impl Replica {
             live.digests.iter().for_each(|digests| digests.disown(position.numbering.last_index));
         })
         .await?;
-        self.release_from_receipt();
+        // The snapshot may lack the same part of the state as the one that it has replaced.
+        if !self.park_at_misfit() {
+            self.release();
+        }
         Ok(())
     }
 }
 
 impl AppliedState {
-    /// Restores `file`, and applies the entries before the raft index `end`.
+    /// Restores `file`, and applies the entries before the raft index `end`. A state in memory ends early at a record that does not fit.
     fn catch_up(
         &self,
         machine: &mut dyn Machine,
@@ -87,7 +91,12 @@ impl AppliedState {
             while !backlog.is_empty() {
                 backlog.apply_some(self, machine);
                 if backlog.end == StepEnd::Stalled {
-                    return Err(io::Error::other("the new store is damaged, too"));
+                    return match lock(&self.misfit).clone() {
+                        // A store must not stay behind the replica's position.
+                        Some(reason) if machine.store().is_some() => halt(reason),
+                        Some(_) => Ok(()),
+                        None => Err(io::Error::other("the new store is damaged, too")),
+                    };
                 }
             }
         }

@@ -165,12 +165,19 @@ impl Replica {
     /// Replaces the replica's state, sessions and position with those of a snapshot.
     pub(crate) async fn restore(&self, file: Arc<dyn SnapshotFile>) -> io::Result<()> {
         let bytes = file.id().length;
-        let restored = self
-            .run(JobSize::Large, move |machine, applying| applying.restore(machine.as_mut(), &*file))
-            .await;
-        let index = restored.map_err(io::Error::other)??;
+        let has_diverged = self.stop.misfit().is_some();
+        let restoring = self.run(JobSize::Large, move |machine, applying| {
+            let index = applying.restore(machine.as_mut(), &*file)?;
+            applying.digests.iter().filter(|_| has_diverged).for_each(|digests| digests.disown(index));
+            io::Result::Ok(index)
+        });
+        let index = restoring.await.map_err(io::Error::other)??;
         self.snapshot_taken(index, self.growth.applied());
-        self.follow_receipt_check();
+        if has_diverged {
+            self.release()
+        } else {
+            self.follow_receipt_check()
+        }
         self.publish();
         self.telemetry().snapshot_restored(index, bytes);
         Ok(())

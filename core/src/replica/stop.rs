@@ -28,12 +28,14 @@ struct State {
     suspension: Option<u64>,
     /// The reason why the receipt of the last run keeps the replica parked.
     receipt: Option<Stopped>,
+    /// The reason why a record does not fit the replica.
+    misfit: Option<Stopped>,
     waiters: Vec<oneshot::Sender<Stopped>>,
 }
 
 impl State {
     fn parking(&self) -> Option<Stopped> {
-        self.receipt.clone()
+        self.misfit.clone().or_else(|| self.receipt.clone())
     }
 }
 
@@ -94,6 +96,25 @@ impl Stop {
         let before = std::mem::replace(&mut lock(&self.state).receipt, reason.clone());
         if before != reason {
             self.changes.raise();
+        }
+    }
+
+    /// `None` says that the replica has got another state.
+    pub(super) fn park_for_misfit(&self, reason: Option<Stopped>) {
+        lock(&self.state).misfit = reason;
+        self.changes.raise();
+    }
+
+    pub(crate) fn misfit(&self) -> Option<Stopped> {
+        lock(&self.state).misfit.clone()
+    }
+
+    /// The log index of the wake at which the replica has parked, if a copy of another state may cure that. If a new build is to blame, a
+    /// copy would only hide its fault, and its rollout would continue.
+    pub(crate) fn curable_misfit(&self) -> Option<u64> {
+        match *lock(&self.state) {
+            State { misfit: Some(Stopped::TimersDiffer { index }), receipt: None, .. } => Some(index),
+            _ => None,
         }
     }
 

@@ -250,7 +250,7 @@ pub trait StateMachine: Send + 'static {
     /// - **Called** by every replica after each batch of commands, after each wake, and after `restore`.
     /// - **Thread**: as for [`StateMachine::apply`].
     /// - **Panic**: the node stops.
-    /// - **Do not** use anything but the state. If a replica finds no timer due where the leader found one, the replica stops.
+    /// - **Do not** use anything but the state. If a replica finds no timer due where the leader found one, it no longer serves.
     /// - **Do not** search a large state. Keep the deadlines sorted, for example in a `BTreeSet`, and return the first.
     #[doc(alias("timer", "deadline"))]
     fn next_wake(&self) -> Option<SystemTime> {

@@ -320,7 +320,7 @@ impl Comparison {
             write!(
                 f,
                 ". The audit has stopped a replica of {node}: its state may be wrong, and a rescue does not repair it. \
-                 To start that replica anyway, use `Audit::Warn`"
+                 To let that replica serve anyway, use `Audit::Warn`"
             )?;
         }
         let Some(range) = self.in_doubt() else {

@@ -6,9 +6,8 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use lovebird::settings::{Audit, Config};
 use lovebird::status::{Divergence, Health, Stopped};
-use lovebird::{Read, Service, StartError};
+use lovebird::{Read, Service};
 use lovebird_core::format::identity::RaftId;
-use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::transport::{
     Comparison, HistoryReply, HistoryRequest, Probe, Proof, Question, Route,
 };
@@ -225,17 +224,20 @@ async fn a_digest_of_the_state_finds_what_no_reply_shows() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outvoted_replica_starts_again_only_if_the_audit_merely_warns() {
+async fn an_outvoted_replica_serves_after_a_restart_only_if_the_audit_merely_warns() {
     let (mut cluster, probes) = start(3, Config { repairs: false, ..options() }).await;
     flip(&probes, 3);
     write(&cluster.client(), 1..=60).await;
     finding(&cluster, 3, |found| found.has_stopped).await;
     cluster.kill(3).await;
-    let refusal = cluster.start_again(3, IfEmpty::Form).await.unwrap_err();
-    assert!(matches!(refusal, StartError::Stopped(Stopped::Diverged { index: 53 })), "{refusal:?}");
+    cluster.restart(3).await;
+    wait_for_alarm(&cluster, 3, |text| text.contains("does not serve: run `lovebird repair 3")).await;
+    until("the node shows its stop", || (!serves(&cluster, 3)).then_some(())).await;
+    cluster.kill(3).await;
     cluster.config = Config { audit: Audit::Warn, ..options() };
     cluster.restart(3).await;
     cluster.applied(60).await;
+    assert!(serves(&cluster, 3));
 }
 
 #[tokio::test(start_paused = true)]

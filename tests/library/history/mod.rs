@@ -7,6 +7,7 @@ mod disputes;
 mod repairs;
 mod unsound_programs;
 mod changed_history;
+mod lost_timers;
 mod slow_services;
 mod keeping;
 mod new_disks;

@@ -8,11 +8,11 @@ use lovebird::clients::{Cause, ClientOptions};
 use lovebird::operations::{Change, Standing};
 use lovebird::security::{Action, Caller, Denied};
 use lovebird::settings::Config;
-use lovebird::status::{Stopped, Versions};
-use lovebird::{Client, OnceKey, ProposeError, Read};
+use lovebird::status::{Health, Stopped, Versions};
+use lovebird::{Client, FailedRecords, OnceKey, ProposeError, Read};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::transport::{Transport, TransportError, calls};
-use lovebird_tests::in_memory::{ALL, Cluster, quick, steady, stop_reason, until};
+use lovebird_tests::in_memory::{ALL, Cluster, operator, quick, steady, stop_reason, until};
 use lovebird_tests::network::{Fault, Firewall};
 use lovebird_transport::MemoryNetwork;
 
@@ -62,6 +62,13 @@ async fn sum(cluster: &Cluster<Build>, id: u64) -> u64 {
     cluster.node(id).client().with_timeout(TIMEOUT).query((), Read::Linearizable).await.unwrap().answer
 }
 
+async fn troubles_when_parked(cluster: &Cluster<Build>, id: u64) -> String {
+    until("the replica parks", || (cluster.node(id).health() == Health::Stopped).then_some(())).await;
+    let reader = cluster.client_at("reader", &[id]).with_timeout(Duration::from_secs(1));
+    assert!(reader.query((), Read::Stale).await.is_err());
+    operator(cluster, &[id]).reports().await.remove(0).1.unwrap().troubles.join("\n")
+}
+
 async fn change(cluster: &Cluster<Build>, change: Change) -> Result<(), String> {
     cluster.operator().change(change, None, drop).await.map(drop).map_err(|error| error.to_string())
 }
@@ -106,19 +113,41 @@ async fn a_new_command_is_refused_until_all_nodes_are_upgraded_and_old_records_k
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_stops_at_a_committed_command_that_it_cannot_decode() {
+async fn a_replica_parks_at_a_committed_command_that_it_cannot_decode() {
     let mut cluster = start([SameVersion, SameVersion, Older]).await;
     cluster.make_leader(1).await;
     let client = client(&cluster, &[1, 2]);
     client.propose(Command::Add(5)).await.unwrap();
     client.propose(Command::Set(10)).await.unwrap();
-    let stopped = stop_reason(cluster.node(3)).await.to_string();
-    assert!(
-        stopped.contains("cannot decode record 2") && stopped.ends_with("upgrade this node"),
-        "{stopped}"
-    );
+    let troubles = troubles_when_parked(&cluster, 3).await;
+    assert!(troubles.contains("cannot decode record 2"), "{troubles}");
     restart_with(&mut cluster, 3, SameVersion).await;
     assert_eq!(sum(&cluster, 3).await, 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_build_that_cannot_decode_an_old_record_stays_up_and_waits_for_an_operator() {
+    for failed_records in [None, Some(FailedRecords::skip())] {
+        let options = Config { failed_records, ..steady() };
+        let mut cluster = start_on(MemoryNetwork::new(), options, [SameVersion; 3]).await;
+        cluster.make_leader(1).await;
+        let client = client(&cluster, &[1, 2]);
+        client.propose(Command::Add(5)).await.unwrap();
+        client.propose(Command::Set(10)).await.unwrap();
+        cluster.applied(2).await;
+        cluster.config.build = 7;
+        restart_with(&mut cluster, 3, Older).await;
+        assert_eq!(client.propose(Command::Add(1)).await.unwrap().reply, 11);
+        // A copy of another state would hide the fault of this build.
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let troubles = troubles_when_parked(&cluster, 3).await;
+        assert!(troubles.contains("cannot decode record 2") && troubles.contains("go back"), "{troubles}");
+        assert_eq!(cluster.node(3).status().last, 3, "it still stores the log");
+
+        cluster.operator().repair(&cluster.network.transport("operator"), 3).await.unwrap();
+        assert_eq!(client.propose(Command::Add(1)).await.unwrap().reply, 12);
+        assert_eq!(sum(&cluster, 3).await, 12);
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -221,13 +250,14 @@ async fn new_timers_wait_for_their_version() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_build_without_the_timers_of_the_leader_stops_at_a_wake() {
-    let cluster = start([TimedTooEarly, TimedTooEarly, Older]).await;
+async fn a_build_without_the_timers_of_the_leader_parks_at_a_wake() {
+    let options = Config { repairs: false, ..steady() };
+    let cluster = start_on(MemoryNetwork::new(), options, [TimedTooEarly, TimedTooEarly, Older]).await;
     await_version(&cluster, 1, 1).await;
     cluster.make_leader(1).await;
     client(&cluster, &[1, 2]).propose(Command::Add(1)).await.unwrap();
-    let stopped = stop_reason(cluster.node(3)).await.to_string();
-    assert!(stopped.contains("record 2 is a wake, but no timer is due here"), "{stopped}");
+    let troubles = troubles_when_parked(&cluster, 3).await;
+    assert!(troubles.contains("record 2 is a wake, but no timer is due here"), "{troubles}");
     assert_eq!(sum(&cluster, 1).await, 100);
 }
 

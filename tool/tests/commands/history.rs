@@ -110,6 +110,15 @@ fn the_incident_of_the_guide_goes_as_it_is_written() {
     assert_eq!(cluster.http(3).get("/variables/cents?read=stale&timeout_ms=200").unwrap().status, 503);
     assert!(run(&format!("top --once {node}")).done().contains("differs from a majority at record 7"));
 
+    // A restart loses the node's finding. But the node stays up, and the audit still knows that it does not serve.
+    cluster.node(3).terminate();
+    cluster.node(3).start();
+    cluster.nodes[2].wait_for_readiness(503);
+    cluster.nodes[2].wait_for_metric("diverged", "", 1.0);
+    let output = run(&format!("audit {node}"));
+    assert!(output.code == 1 && output.out.contains("Node 3 does not serve"), "{output:?}");
+    assert!(output.out.contains("`lovebird repair 3") && !output.out.contains("still serv"), "{output:?}");
+
     run(&format!("repair 3 {node}")).done();
     cluster.node(3).wait_for_readiness(200);
     assert_eq!(cluster.agree(&["cents".to_owned()]), (7, vec![7_300_000_101]));

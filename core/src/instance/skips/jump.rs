@@ -3,7 +3,6 @@
 use std::io;
 
 use super::RETRY_PAUSE;
-use super::case::Case;
 use crate::error::Stopped;
 use crate::instance::Instance;
 use crate::ports::runtime;
@@ -11,17 +10,22 @@ use crate::raft::snapshots::Provenance;
 use crate::raft::snapshots::borrow::Use;
 use crate::repair::lenders::Lenders;
 
-/// Gives the replica a snapshot that covers its record.
-pub(super) async fn jump(instance: &Instance, provenance: &Provenance, case: &Case) -> io::Result<()> {
+/// Gives the replica a snapshot that covers the record `record`, which lies in the entry `raft_index`.
+pub(in crate::instance) async fn jump(
+    instance: &Instance,
+    provenance: &Provenance,
+    record: u64,
+    raft_index: u64,
+) -> io::Result<()> {
     let Instance { identity, group, peers, replica, log, history, .. } = instance;
     let snapshots = history.past.snapshots.clone();
     let _no_snapshots = replica.rebuilding.write().await;
-    let has_own = || has_snapshot_with(instance, case.record.index);
+    let has_own = || has_snapshot_with(instance, record);
     if !has_own() {
         let mut lenders = Lenders::nodes(peers.first()).await.of_group(*group, identity.id).await;
-        lenders.0.retain(|lender| lender.status.applied >= case.record.index);
+        lenders.0.retain(|lender| lender.status.applied >= record);
         let borrowed = lenders
-            .snapshot(provenance, &snapshots, Use::Replace(case.raft_index))
+            .snapshot(provenance, &snapshots, Use::Replace(raft_index))
             .await
             .map_err(io::Error::other)?;
         let meta = borrowed.file.meta().clone();
@@ -37,8 +41,7 @@ pub(super) async fn jump(instance: &Instance, provenance: &Provenance, case: &Ca
     let Some(index) = restore_newest(instance).await? else { return Ok(()) };
     crate::sometimes!("a parked replica takes over a later state");
     let text = format!(
-        "took over the state at log index {index}, because this replica cannot get past record {}",
-        case.record.index
+        "took over the state at log index {index}, because this replica cannot get past record {record}"
     );
     replica.telemetry().repaired(&text);
     Ok(())

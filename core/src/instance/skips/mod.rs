@@ -36,7 +36,7 @@
 mod case;
 mod agreement;
 mod parked;
-mod jump;
+pub(super) mod jump;
 mod newcomer;
 mod task;
 #[cfg(all(test, not(madsim)))]

@@ -96,7 +96,7 @@ pub(super) async fn attend(instance: &Instance, provenance: &Provenance, index: 
                             "Node {node} has applied it, so this replica needs a later state, or {remedy}"
                         ),
                     );
-                    if let Err(error) = jump(instance, provenance, &case).await {
+                    if let Err(error) = jump(instance, provenance, index, case.raft_index).await {
                         crate::throttled!(warn, %error, index, "a parked replica cannot take over a later state yet");
                         runtime::sleep(JUMP_PAUSE).await;
                         // There may be room by now.

@@ -13,7 +13,7 @@ use crate::format::versions::VersionEntry;
 use crate::replica::copy_for_leader;
 use crate::replica::digests::EntryDigest;
 use crate::replica::guard::Standpoint;
-use crate::replica::interpreter::{Effect, Interpreter};
+use crate::replica::interpreter::{Effect, Fault, Interpreter};
 use crate::replica::replies::{ReplyCollector, session_time};
 use crate::replica::{AppliedState, lock, or_halt};
 use crate::service::machine::Machine;
@@ -32,13 +32,14 @@ pub(in crate::replica) struct Step {
 }
 
 impl Step {
-    /// Begins to apply the next entry. After that, [`Step::apply_records`] applies the records of the entry.
+    /// Begins to apply the next entry. After that, [`Step::apply_records`] applies the records of the entry. Returns `None` if the entry
+    /// does not fit the state.
     #[inline]
     pub(super) fn begin(
         applying: &AppliedState,
         machine: &mut dyn Machine,
         committed: CommittedEntry,
-    ) -> Step {
+    ) -> Option<Step> {
         let CommittedEntry { entry, is_awaited } = committed;
         // The entry continues the position at which the last one has ended.
         let (last, numbering, before, standpoint) = {
@@ -62,7 +63,13 @@ impl Step {
         }
         // The interpreter says what the entry does.
         let mut interpreter = Interpreter::after(numbering, before);
-        let effect = or_halt(interpreter.begin(&entry, machine));
+        let effect = match interpreter.begin(&entry, machine) {
+            Err(Fault::Misfit(reason)) => {
+                applying.note_misfit(reason);
+                return None;
+            }
+            begun => or_halt(begun),
+        };
         let Interpreter { numbering: after, version_entry, .. } = interpreter;
         // The sessions follow. The replies to commands reach them later, in `apply_records`.
         let when_full = WhenFull::of(before.versions.library);
@@ -99,14 +106,14 @@ impl Step {
             Effect::Wake => crate::sometimes!("a replica applies a wake"),
         }
         let is_audited = applying.digests.is_some() && matches!(effect, Effect::Commands | Effect::Wake);
-        Step {
+        Some(Step {
             standpoint,
             entry,
             interpreter,
             effect,
             replies,
             digest: is_audited.then(EntryDigest::default),
-        }
+        })
     }
 
     /// Moves the position to the end of the entry.

@@ -68,7 +68,7 @@ pub(super) enum StepEnd {
     Complete,
     /// The next job continues within the entry.
     Paused,
-    /// The gate holds the next record back, or the replica waits for another store.
+    /// The gate holds the next record back, that record does not fit, or the replica waits for another store.
     Stalled,
 }
 
@@ -123,7 +123,10 @@ impl Backlog {
                 continue;
             }
             // Continue the entry in which the last job has ended, or begin the next one.
-            let mut step = begun.take().unwrap_or_else(|| Step::begin(applying, machine, next.clone()));
+            let Some(mut step) = begun.take().or_else(|| Step::begin(applying, machine, next.clone())) else {
+                self.end = StepEnd::Stalled;
+                break;
+            };
             self.end = step.apply_records(applying, machine, &mut job);
             if self.end == StepEnd::Complete {
                 self.entries.pop_front();

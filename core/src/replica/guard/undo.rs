@@ -62,6 +62,7 @@ impl AppliedState {
         index: u64,
         fault: Option<Fault>,
     ) -> Interpreter {
+        let has_traces = !matches!(fault, Some(Fault::Misfit(_)));
         match (fault, self.gate.settings.and(machine.last_failure())) {
             (Some(Fault::Panic { .. }), _) if machine.store().is_some_and(|store| store.is_broken()) => {
                 crate::sometimes!("a record waits for another store");
@@ -72,12 +73,18 @@ impl AppliedState {
                 self.telemetry.log(Severity::Warning, &format!("record {index} has failed: {panic}"));
                 or_halt_on_disk(self.gate.fail(index, failure));
             }
+            // This is no failure of the record, so the other members hear of none.
+            (Some(Fault::Misfit(reason)), _) => {
+                self.note_misfit(reason);
+                or_halt_on_disk(self.gate.put_back(index));
+            }
             (Some(fault), _) => or_halt(Err(fault)),
             (None, _) => {}
         }
         drop(self.events.take());
         match machine.store() {
             Some(_) => machine.roll_back(index - 1),
+            None if !has_traces => {}
             // A reload may take long, and this job may be running on the async runtime.
             None => *lock(&self.undo) = Some(Undo { entry: entry.clone(), index }),
         }

@@ -15,7 +15,7 @@ use futures_util::{StreamExt, stream};
 use lovebird::operations::OperatorError;
 use lovebird::shards::GroupId;
 use lovebird::shards::directory::DIRECTORY_GROUP;
-use lovebird::status::Divergence;
+use lovebird::status::{Divergence, Health};
 use lovebird::{NodeId, Operator};
 use lovebird_core::ports::transport::{HistoryReply, Question};
 
@@ -56,6 +56,14 @@ pub(super) async fn run(cluster: &Cluster, is_one_group: bool, output: &mut Outp
     let is_first =
         |found: &&Divergence| found.has_stopped || live.is_some_and(|live| found.first <= live.last);
     report.outvoted = known.iter().filter(is_first).flat_map(|found| found.outvoted.clone()).collect();
+    // A replica that has parked by itself, or before a restart, has no finding.
+    for (id, (_, node)) in running.iter().filter(|(id, _)| !report.stopped.contains(id)) {
+        if let Some((_, Ok(own))) = node.reports().await.pop()
+            && own.health == Health::Stopped
+        {
+            report.parked.insert(*id, own.troubles);
+        }
+    }
     if let Some([sound, suspect]) = report.pair() {
         report.states = Some(replays.states(sound, suspect).await);
     }

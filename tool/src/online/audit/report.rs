@@ -1,6 +1,6 @@
 //! Says what an audit has found.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lovebird::NodeId;
 use lovebird::status::Divergence;
@@ -22,6 +22,8 @@ pub(super) struct Report {
     pub(super) live: Option<Divergence>,
     pub(super) outvoted: BTreeSet<NodeId>,
     pub(super) stopped: BTreeSet<NodeId>,
+    /// The other nodes whose replicas do not serve, with their troubles.
+    pub(super) parked: BTreeMap<NodeId, Vec<String>>,
     pub(super) replayed: Option<Replayed>,
     pub(super) states: Option<Result<States, String>>,
     /// The further groups with a divergence. `None` if the audit covers only one group.
@@ -40,7 +42,9 @@ struct Finding {
 
 impl Report {
     pub(super) fn has_differences(&self) -> bool {
-        self.finding().is_some() || self.groups.as_ref().is_some_and(|groups| !groups.is_empty())
+        self.finding().is_some()
+            || !self.parked.is_empty()
+            || self.groups.as_ref().is_some_and(|groups| !groups.is_empty())
     }
 
     /// The two nodes that differ. The one with the more common result comes first.
@@ -77,8 +81,12 @@ impl Report {
                     [Some(found.text()), Some(self.verdict()), self.states_text(&found), self.cause(&found)];
                 parts.into_iter().flatten().collect()
             }
-            None => vec![self.agreement()],
+            None if self.parked.is_empty() => vec![self.agreement()],
+            None => Vec::new(),
         };
+        for (node, troubles) in &self.parked {
+            parts.push(format!("Node {node} does not serve:\n  {}", troubles.join("\n  ")));
+        }
         if !self.silent.is_empty() {
             let nodes = render::nodes(self.silent.iter().copied());
             parts.push(format!("Not compared, for lack of an answer: {nodes}."));
@@ -107,10 +115,18 @@ impl Report {
 
     fn verdict(&self) -> String {
         let nodes = |ids: &BTreeSet<NodeId>| render::nodes(ids.iter().copied());
+        let serves = |node: &NodeId| !self.parked.contains_key(node);
+        let serving: BTreeSet<NodeId> = self.outvoted.iter().copied().filter(serves).collect();
         match (self.stopped.is_empty(), self.outvoted.is_empty()) {
             (false, _) => format!("Outvoted by a majority, and stopped: {}.", nodes(&self.stopped)),
-            (true, false) => format!("Outvoted by a majority, but still serving: {}.", nodes(&self.outvoted)),
-            (true, true) => "No majority has outvoted a node. All nodes still serve.".to_owned(),
+            (true, false) if serving.is_empty() => {
+                format!("Outvoted by a majority: {}.", nodes(&self.outvoted))
+            }
+            (true, false) => format!("Outvoted by a majority, but still serving: {}.", nodes(&serving)),
+            (true, true) if self.parked.is_empty() => {
+                "No majority has outvoted a node. All nodes still serve.".to_owned()
+            }
+            (true, true) => "No majority has outvoted a node.".to_owned(),
         }
     }
 
@@ -195,7 +211,7 @@ impl Report {
         json!({
             "difference": finding,
             "outvoted": self.outvoted,
-            "stopped": self.stopped,
+            "stopped": self.stopped.iter().chain(self.parked.keys()).collect::<BTreeSet<_>>(),
             "silent": self.silent,
             "replayed": replayed,
             "states": states,
