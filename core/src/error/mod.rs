@@ -234,17 +234,54 @@ pub enum Stopped {
     #[error("{0}")]
     Removed(StartErrorText),
     /// A majority of the replicas has come to other results than this one. The replica serves nobody, but keeps its data, still stores
-    /// the log, and answers `lovebird audit`. `lovebird repair` lets it serve again. A node that does not repair itself refuses to start
-    /// with such a replica of group 0, unless the audit only warns.
+    /// the log, and answers `lovebird audit`. `lovebird repair` lets it serve again. A restart does not, unless the audit only warns.
     #[error(
-        "this replica differs from a majority of the replicas at record {index}. The log is not affected. To start the node without \
-         serving this state, run `lovebird repair --data DIRECTORY` first. The node then logs the command that repairs the \
-         replica. To serve the state all the same, start the node with `Audit::Warn`"
+        "this replica differs from a majority of the replicas at record {index}. The log is not affected. While the node runs, \
+         `lovebird repair` gives it the state of the others"
     )]
     Diverged {
         /// The log index of the first record that is known to differ.
         index: u64,
     },
+    /// The leader has fired a timer that this replica does not have. The replica waits before that record, and serves nobody. Its node
+    /// stays up, and a repair gives it the state of the others.
+    #[error(
+        "record {index} is a wake, but no timer is due here. Either `snapshot` or `restore` leaves out a part of the state, or \
+         `next_wake` is not deterministic, or this build has other timers than the leader's"
+    )]
+    TimersDiffer {
+        /// The log index of the wake.
+        index: u64,
+    },
+    /// This build cannot decode a committed command. The replica waits before it, and serves nobody. Its node stays up.
+    #[error(
+        "this build cannot decode record {index} ({cause}): start a build that has the type of this command"
+    )]
+    Undecodable {
+        /// The log index of the command.
+        index: u64,
+        /// The decoder's message.
+        cause: String,
+    },
+    /// A new build gives other replies or events for old records than the former build has given. The replica serves nobody and takes no
+    /// snapshot, but its node stays up. So the former build can still continue from the same data.
+    #[error(
+        "this build changes history: the records {first} to {last} give other replies or events than before this start, so this replica \
+         does not serve. Go back to the former build. Or keep the old behaviour, and put the change under a new `VERSION`. Or accept that \
+         acknowledged results change: start once with --accept-changed-history {former_build} (`NodeBuilder::accept_changed_history`)"
+    )]
+    ChangedHistory {
+        /// The log index of the first record that may differ.
+        first: u64,
+        /// The log index of the last one.
+        last: u64,
+        /// The number with which a start accepts this change.
+        former_build: u64,
+    },
+    /// A new build has not yet applied all old records again, so it may still turn out to [change history](Stopped::ChangedHistory). The
+    /// replica refuses calls meanwhile. A node never ends for this reason.
+    #[error("this build has not confirmed the results of the former one yet")]
+    Unconfirmed,
     /// An internal error that should never happen.
     #[error("the node failed: {0}")]
     Internal(String),
@@ -263,6 +300,16 @@ impl Stopped {
             Stopped::Refused(_) => "the node has stopped because it may not take part in the cluster",
             Stopped::Removed(_) => "the node was removed from the cluster",
             Stopped::Diverged { .. } => "the node has stopped because its state differs from the others",
+            Stopped::ChangedHistory { .. } => {
+                "the node does not serve because its build changes acknowledged results"
+            }
+            Stopped::TimersDiffer { .. } => {
+                "the node does not serve because its timers differ from the leader's"
+            }
+            Stopped::Undecodable { .. } => "the node does not serve because its build cannot decode a record",
+            Stopped::Unconfirmed => {
+                "the node does not serve until its new build has applied the old records again"
+            }
             Stopped::Internal(_) => "the node has stopped because it failed",
         }
     }

@@ -28,6 +28,8 @@ pub(crate) mod migration;
 mod timer;
 pub(crate) mod tap;
 pub(crate) mod digests;
+pub(crate) mod receipt_check;
+mod parking;
 mod drain;
 mod jobs;
 mod snapshot_policy;
@@ -133,6 +135,8 @@ struct AppliedState {
     /// `None` if the replica does not park, or has ended.
     reload: Mutex<Option<Arc<Reload>>>,
     undo: Mutex<Option<Undo>>,
+    /// The reason why the current job has ended before a record that does not fit.
+    misfit: Mutex<Option<Stopped>>,
     /// Whether the state may have entries that consensus has yet to pass to the replica.
     may_be_ahead: AtomicBool,
 }
@@ -160,6 +164,7 @@ impl AppliedState {
             gate: Arc::default(),
             reload: Mutex::default(),
             undo: Mutex::default(),
+            misfit: Mutex::default(),
             may_be_ahead: AtomicBool::new(false),
         }
     }
@@ -242,6 +247,8 @@ pub(crate) struct Replica {
     snapshot_index: AtomicU64,
     /// Whether consensus is applying the log as a part of its start.
     pub(crate) is_starting: AtomicBool,
+    /// Whether the replica is [parked](parking) until its replay has passed the receipt of another build.
+    is_unconfirmed: AtomicBool,
     trial: tokio::sync::Mutex<migration::Trial>,
     stop: Arc<Stop>,
 }
@@ -283,6 +290,7 @@ impl Replica {
             growth: Growth::new(policy),
             snapshot_index: AtomicU64::new(0),
             is_starting: AtomicBool::new(false),
+            is_unconfirmed: AtomicBool::new(false),
             trial: tokio::sync::Mutex::default(),
             stop,
         }
@@ -412,7 +420,7 @@ impl Replica {
         self.stop.get().is_some()
     }
 
-    /// Whether the audit has [suspended](stop) this replica.
+    /// Whether this replica is [suspended](stop).
     pub(crate) fn is_suspended(&self) -> bool {
         self.stop.suspension().is_some()
     }
@@ -552,6 +560,7 @@ fn or_halt<T>(result: Result<T, Fault>) -> T {
         Fault::Outdated { summary, cause: Some(cause) } => {
             halt(Stopped::Outdated(format!("{summary} ({cause})")))
         }
+        Fault::Misfit(reason) => halt(reason),
         // The panic may have left the state half-changed. Its message was printed already.
         Fault::Panic { index, panic } => halt(Stopped::StateMachine { index, panic }),
     })

@@ -83,7 +83,7 @@ impl Replica {
     /// Captures the state and the sessions for a snapshot.
     ///
     /// # Errors
-    /// Fails if nothing was applied yet, if the user's code panics, or if the replica has ended.
+    /// Fails if nothing was applied yet, if the user's code panics, or if the replica is [parked](super::parking) or has ended.
     pub(crate) async fn capture(&self) -> io::Result<CapturedState> {
         self.capture_with(false).await
     }
@@ -92,6 +92,9 @@ impl Replica {
     pub(super) async fn capture_with(&self, image: bool) -> io::Result<CapturedState> {
         let (cluster, group) = (self.cluster, self.group);
         let _whole = self.whole_entries.lock().await;
+        if let Some(reason) = self.stop.parking() {
+            return Err(io::Error::other(reason.summary()));
+        }
         let applied = self.growth.applied();
         let captured = self.run(JobSize::Large, move |machine, applying| {
             let position = lock(&applying.position).clone();
@@ -162,11 +165,19 @@ impl Replica {
     /// Replaces the replica's state, sessions and position with those of a snapshot.
     pub(crate) async fn restore(&self, file: Arc<dyn SnapshotFile>) -> io::Result<()> {
         let bytes = file.id().length;
-        let restored = self
-            .run(JobSize::Large, move |machine, applying| applying.restore(machine.as_mut(), &*file))
-            .await;
-        let index = restored.map_err(io::Error::other)??;
+        let has_diverged = self.stop.misfit().is_some();
+        let restoring = self.run(JobSize::Large, move |machine, applying| {
+            let index = applying.restore(machine.as_mut(), &*file)?;
+            applying.digests.iter().filter(|_| has_diverged).for_each(|digests| digests.disown(index));
+            io::Result::Ok(index)
+        });
+        let index = restoring.await.map_err(io::Error::other)??;
         self.snapshot_taken(index, self.growth.applied());
+        if has_diverged {
+            self.release()
+        } else {
+            self.follow_receipt_check()
+        }
         self.publish();
         self.telemetry().snapshot_restored(index, bytes);
         Ok(())

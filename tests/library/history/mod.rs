@@ -6,6 +6,8 @@ mod audit;
 mod disputes;
 mod repairs;
 mod unsound_programs;
+mod changed_history;
+mod lost_timers;
 mod slow_services;
 mod keeping;
 mod new_disks;
