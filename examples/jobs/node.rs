@@ -15,14 +15,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         // All other nodes join the cluster later.
         _ => builder.join(["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003"]),
     };
-    // With one of these options, a node that has lost its disk rejoins the cluster with an empty disk.
-    for argument in std::env::args() {
-        builder = match argument.as_str() {
-            // The start fails if the cluster still needs the former disk.
-            "--replace-if-spare" => builder.replace_if_spare(),
-            "--replace" => builder.replace(),
-            _ => builder,
-        };
+    // With this option, a node that has lost its disk rejoins the cluster with an empty disk, unless the cluster still needs the former one.
+    if std::env::args().any(|argument| argument == "--replace") {
+        builder = builder.replace();
     }
     let node = builder.start().await?;
     println!("Node {id} runs. Type `add TASK`, `take`, `finish ID` or `list`. Ctrl-D ends the node.");

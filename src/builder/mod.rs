@@ -66,7 +66,7 @@ pub(crate) use settings::report_unfit;
 /// |---|---|
 /// | form a new cluster | [`NodeBuilder::member`] for each initial member |
 /// | add a node to a running cluster | [`NodeBuilder::join`], then [`Operator::change`](crate::Operator::change) |
-/// | replace a lost disk | [`NodeBuilder::replace_if_spare`], [`NodeBuilder::replace`] |
+/// | replace a lost disk | [`NodeBuilder::replace`] |
 /// | do these three with the same settings | [`NodeBuilder::auto_join`], [`NodeBuilder::dns`] |
 /// | run beside your own server, or on its port | [`NodeBuilder::spawn`], and the module [`embed`](crate::embed) |
 /// | split a service into many logs | [`NodeBuilder::groups`] |
@@ -161,20 +161,21 @@ impl<S: Service> NodeBuilder<S> {
     /// Then the node gets its former role back, for example voter. No operator is needed. If the directory is not empty, this call has no
     /// effect, so you can leave the call in your program.
     ///
-    /// Name the other nodes with [`NodeBuilder::member`] or [`NodeBuilder::join`]. Even without this node, a majority of the voters must be
-    /// available. For example, if the cluster has three voters, the other two must run. The cluster gives up any data that was only on the
-    /// lost disk. So use this method only if the disk is lost for good.
+    /// Name the other nodes with [`NodeBuilder::member`] or [`NodeBuilder::join`]. The node first checks that the cluster can do without
+    /// the former disk: a majority of the voters must run, and at least half of the voters of each shard. If that is still not so after
+    /// about 20 s, the start fails, and changes nothing. So a volume that is merely not mounted costs no record.
     pub fn replace(mut self) -> Self {
         self.settings.config.replaces = true;
+        self.settings.config.checks_replacement = true;
         self
     }
 
-    /// Like [`NodeBuilder::replace`], but first checks that no shard needs the former disk: at least half of the voters of each
-    /// must be running on other nodes. Otherwise the start fails, and changes nothing. So a volume that is merely not mounted
-    /// costs no record.
-    pub fn replace_if_spare(mut self) -> Self {
-        self.settings.config.checks_replacement = true;
-        self.replace()
+    /// Like [`NodeBuilder::replace`], but without its check. **The cluster gives up all records that are only on the former disk.** So
+    /// call this only if that disk is lost for good, and only for one start.
+    pub fn replace_risking_loss(mut self) -> Self {
+        self.settings.config.replaces = true;
+        self.settings.config.checks_replacement = false;
+        self
     }
 
     /// Lets the node repair itself without an operator. This is the default, and undoes [`NodeBuilder::no_repair`].

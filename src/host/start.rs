@@ -135,12 +135,18 @@ impl Host {
     ) -> Result<Entrance, StartError> {
         let Discovery { is_new, was_emptied, mut contacts, cluster, names } =
             self.discover(transport, repair).await?;
-        if is_new && !was_emptied && self.config.checks_replacement {
-            self.check_former_disk_is_spare(transport).await?;
+        // A repair has made its own check.
+        let checks_replacement = self.config.replaces && self.config.checks_replacement && !was_emptied;
+        if checks_replacement && is_new {
+            self.check_former_disk_is_spare(transport, None).await?;
         }
         let cluster_key = cluster.as_ref().map_or(0, |cluster| cluster.key);
         let expected = self.expected_identity(self.origin(cluster)?);
         let storage = self.open_storage(expected, cluster_key).await?;
+        // A start that the cluster has refused leaves a directory behind, which is as empty as none.
+        if checks_replacement && !is_new && storage.first_log.state().last.is_none() {
+            self.check_former_disk_is_spare(transport, Some(storage.directory.identity().id)).await?;
+        }
 
         // A node that a repair has emptied returns like one with a new disk, whatever its settings say.
         let mut if_empty = self.config.if_empty();

@@ -40,13 +40,13 @@ pub(super) struct NodeFlags {
     join: Vec<String>,
     #[command(flatten)]
     discovery: DnsFlags,
-    /// Use this option if the node's disk is lost and cannot be recovered. If the data directory is empty, the node rejoins the cluster
-    /// under its old id.
+    /// Use this option if the node's disk is lost. If the data directory is empty, the node rejoins the cluster under its old id. It
+    /// refuses to start while a shard needs its former disk for a majority.
     #[arg(long)]
     replace: bool,
-    /// Like --replace, but the node refuses to start while a shard needs its former disk for a majority.
+    /// Like --replace, but without its check. The cluster gives up all records that are only on the former disk.
     #[arg(long)]
-    replace_if_spare: bool,
+    replace_risking_loss: bool,
     /// Turn off the automatic repair of corrupt files and replicas. You must then run `lovebird repair`
     /// yourself.
     #[arg(long)]
@@ -309,8 +309,8 @@ impl NodeFlags {
         if self.replace {
             builder = builder.replace();
         }
-        if self.replace_if_spare {
-            builder = builder.replace_if_spare();
+        if self.replace_risking_loss {
+            builder = builder.replace_risking_loss();
         }
         if let Some(tls) = tls {
             builder = builder.tls(tls);

@@ -137,7 +137,7 @@ async fn create_the_fixture() {
     let running = Running::start(&mut machine, Build::Faulty).await;
     running.round(1).await;
     for (group, file) in (0..).zip(backup()) {
-        save(running.operator.for_group(group).export_acknowledged().await.unwrap(), &file).await;
+        save(running.operator.for_group(group).export().await.unwrap(), &file).await;
     }
     machine.stop().await;
 }

@@ -321,7 +321,7 @@ pub enum StartError {
         "node {node} has an empty data directory, but the cluster {cluster} already has a node {node} with another disk \
          ({known_as}), says the node at {address}. If that is not node {peer} of this cluster, but a node of another cluster with the \
          same name, correct the address. If this is the wrong data directory, correct it. Only if the disk of node {node} is lost, \
-         start the node with --replace-if-spare (`NodeBuilder::replace_if_spare`): it then replaces the lost disk. Never restore \
+         start the node with --replace (`NodeBuilder::replace`): it then replaces the lost disk. Never restore \
          a copy of a data directory"
     )]
     DiskLost {
@@ -340,7 +340,7 @@ pub enum StartError {
     #[error(
         "the data directory of node {node} is an older copy: {reason}. It lacks votes and entries, so the node must not use it. \
          Start the node on its real directory. If that is lost, run `lovebird repair --data DIRECTORY` on the copy, and start the \
-         node again. Unlike --replace (`NodeBuilder::replace`), that first checks that the others can spare the copy. Never restore a copy of a data directory"
+         node again. That first checks that the others can spare the copy. Never restore a copy of a data directory"
     )]
     OldCopy {
         /// This node.

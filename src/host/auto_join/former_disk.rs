@@ -6,34 +6,60 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use lovebird_core::error::StartError;
+use lovebird_core::error::{StartError, Stopped};
 use lovebird_core::format::directory::DIRECTORY_GROUP;
-use lovebird_core::format::identity::{GroupId, NodeId};
+use lovebird_core::format::identity::{GroupId, NodeId, RaftId};
 use lovebird_core::planted::{self, Bug};
-use lovebird_core::ports::runtime;
+use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::{GroupsReport, GroupsRequest, Role, Transport};
 
+use super::PAUSE;
 use super::entrance::PATIENCE_MAX;
 use super::survey::{Answer, Survey, silence_max};
 use crate::host::{Config, FIRST_GROUP, Host};
 
+/// A node that an operator has told to replace its disk repeats the check for so many times the longest silence of a node.
+const SILENCES_BEFORE_REFUSAL: u32 = 10;
+
 impl Host {
-    /// The same check for a node that an operator has told to replace its disk.
+    /// The same check for a node that an operator has told to replace its disk. `disk` is the incarnation of the empty directory
+    /// that an earlier start has left.
     pub(in crate::host) async fn check_former_disk_is_spare(
         &self,
         transport: &dyn Transport,
+        disk: Option<RaftId>,
     ) -> Result<(), StartError> {
-        let survey = Survey::take(&self.config, transport, PATIENCE_MAX).await;
-        let checked = match survey.leaders().next() {
-            Some(leader) => check_is_spare(&self.config, transport, leader).await,
-            None => Err("its cluster has no leader".to_owned()),
-        };
-        checked.map_err(|reason| {
-            StartError::Config(format!(
-                "this node does not replace its former disk, because {reason}. Mount that disk, or start the other nodes. \
-                 Only if the disk is lost for good, use --replace (`NodeBuilder::replace`), which gives up what only it has"
-            ))
-        })
+        // The lost disk may have led some groups, and other nodes may still be starting. So one failed check proves nothing.
+        let deadline = Instant::now() + silence_max(&self.config) * SILENCES_BEFORE_REFUSAL;
+        let mut reported = None;
+        loop {
+            let is_last = Instant::now() >= deadline;
+            let survey = Survey::take(&self.config, transport, PATIENCE_MAX).await;
+            // The cluster has accepted this disk already, and may need its vote.
+            if disk.is_some_and(|disk| survey.lists(disk)) {
+                return Ok(());
+            }
+            let checked = match survey.leaders().next() {
+                Some(leader) => check_is_spare(&self.config, transport, leader).await,
+                None => Err("its cluster has no leader".to_owned()),
+            };
+            let Err(reason) = checked else { return Ok(()) };
+            if is_last {
+                return Err(StartError::Config(format!(
+                    "this node does not replace its former disk, because {reason}. Mount that disk, or start the other nodes. \
+                     Only if the disk is lost for good, use --replace-risking-loss (`NodeBuilder::replace_risking_loss`), which \
+                     gives up what only it has"
+                )));
+            }
+            if reported.as_ref() != Some(&reason) {
+                tracing::info!("this node waits before it replaces its former disk, because {reason}");
+            }
+            reported = Some(reason);
+            runtime::sleep(PAUSE).await;
+            if !self.platform.is_start_wanted() {
+                return Err(StartError::Stopped(Stopped::Shutdown));
+            }
+        }
     }
 }
 
@@ -49,7 +75,9 @@ pub(super) async fn check_is_spare(
     let endpoint = transport.endpoint(&leader.address);
     let status = runtime::timeout(timeout, endpoint.status(FIRST_GROUP)).await;
     let members = status.ok().and_then(Result::ok).ok_or(SILENT)?.members;
-    let addresses: BTreeSet<String> = members.into_iter().map(|member| member.address).collect();
+    // Unless it joins automatically, this node has not started yet, and would wait in vain for its own answer.
+    let running = members.into_iter().filter(|member| member.id != config.id || config.auto_join.is_some());
+    let addresses: BTreeSet<String> = running.map(|member| member.address).collect();
     let asked = addresses.into_iter().map(|address| async move {
         let request = GroupsRequest { with_replicas: true, ..GroupsRequest::default() };
         let endpoint = transport.endpoint(&address);

@@ -74,6 +74,11 @@ impl Survey {
         survey
     }
 
+    /// Whether some node has `disk` among its members.
+    pub(super) fn lists(&self, disk: RaftId) -> bool {
+        self.answers.iter().any(|answer| answer.members.contains_key(&disk))
+    }
+
     pub(super) fn leaders(&self) -> impl Iterator<Item = &Answer> {
         self.answers.iter().filter(|answer| answer.leads)
     }

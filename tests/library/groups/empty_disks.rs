@@ -1,10 +1,11 @@
-//! Nodes that join automatically start on empty disks, although their groups may need the former ones.
+//! Nodes that join automatically, or replace their disks, start on empty disks, although their groups may need the former ones.
 
 use std::time::Duration;
 
-use lovebird::NodeId;
 use lovebird::status::Health;
-use lovebird_tests::in_memory::operator;
+use lovebird::{NodeId, StartError};
+use lovebird_core::node::formation::IfEmpty;
+use lovebird_tests::in_memory::{operator, until};
 use lovebird_tests::services::fragile::until_trouble;
 
 use super::support::{Cluster, FIRST, Groups, with_counts, write_to_all};
@@ -73,4 +74,45 @@ async fn empty_disks_join_once_an_operator_has_given_up_the_former_ones() {
     operator(&cluster, &[member]).for_group(FIRST).revive(&lost).await.unwrap();
     cluster.until_in_place().await;
     write_to_all(&cluster.counts().await, 2).await;
+}
+
+/// Like [`after_loss`] of one node, in a cluster whose nodes replace their disks as `NodeBuilder::replace` does.
+async fn before_replacement(replicas: u32) -> (Cluster, NodeId) {
+    let (mut cluster, lost) = after_loss(3, replicas, 1).await;
+    cluster.joins_automatically = false;
+    cluster.config.checks_replacement = true;
+    (cluster, lost[0])
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replacement_waits_for_the_elections_that_the_loss_has_caused() {
+    let (mut cluster, mut lost) = before_replacement(3).await;
+    // One of these nodes leads the first group when it dies, and one the directory.
+    for nth in 2..5 {
+        cluster.lose_disk(lost);
+        cluster.start_again(lost, IfEmpty::Replace).await.unwrap();
+        until("it is ready", || (cluster.node(lost).health() == Health::Ready).then_some(())).await;
+        cluster.until_in_place().await;
+        write_to_all(&cluster.counts().await, nth).await;
+        lost = lost % 3 + 1;
+        cluster.kill(lost).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replacement_spares_a_needed_disk_even_after_a_refused_start_has_left_a_directory() {
+    for has_left_directory in [false, true] {
+        let (mut cluster, lost) = before_replacement(1).await;
+        let disk = cluster.disk(lost).copy();
+        cluster.lose_disk(lost);
+        if has_left_directory {
+            let refusal = cluster.start_again(lost, IfEmpty::Form).await.unwrap_err();
+            assert!(matches!(refusal, StartError::DiskLost { .. }), "{refusal}");
+        }
+        let refusal = cluster.start_again(lost, IfEmpty::Replace).await.unwrap_err().to_string();
+        assert!(refusal.contains("the group counts/0 has no majority without it"), "{refusal}");
+        cluster.put_disk(lost, disk);
+        cluster.restart(lost).await;
+        write_to_all(&cluster.counts().await, 2).await;
+    }
 }

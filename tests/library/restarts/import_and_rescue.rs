@@ -13,7 +13,7 @@ use lovebird_storage::rescue::{Import, import, rescue};
 use lovebird_storage::{ReadOnlyDisk, RealDisk};
 
 use lovebird_tests::harness::ports;
-use lovebird_tests::in_memory::List;
+use lovebird_tests::in_memory::{List, Sum, increment, operator, steady, three_nodes};
 
 async fn start(data: &Path, id: u64, addresses: &[String]) -> Node<List> {
     let mut builder = NodeBuilder::new(List::default).cluster("shop").id(id).data_dir(data);
@@ -143,4 +143,23 @@ async fn after_a_rescue_of_an_older_copy_old_clients_get_right_outcomes() {
     let node = start(&left, 1, &addresses).await;
     assert_right_outcomes(&node, &former, &addresses).await;
     node.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_export_has_all_acknowledged_commands_unless_it_may_be_stale() {
+    let cluster = three_nodes::<Sum>(steady()).await;
+    cluster.make_leader(1).await;
+    increment(&cluster, &[1], 1).await;
+    cluster.applied(1).await;
+    for other in [1, 2] {
+        cluster.cut(other, 3);
+        cluster.cut(3, other);
+    }
+    increment(&cluster, &[1], 1).await;
+
+    let behind = operator(&cluster, &[3]);
+    assert_eq!(behind.export_stale().await.unwrap().next().await.unwrap().unwrap().index, 1);
+    assert!(behind.export().await.unwrap_err().is_retryable());
+    let mut export = operator(&cluster, &[3, 2]).export().await.unwrap();
+    assert_eq!(export.next().await.unwrap().unwrap().index, 2);
 }

@@ -27,6 +27,7 @@ STEPS = [
     ("expect_once_keys", r"\s*\.expect_once_keys\(\)", ""),
     ("allow_feeds", r"\s*\.allow_feeds\(\)", ""),
     ("allow_jobs", r"\s*\.allow_jobs\(\)", ""),
+    ("replace_if_spare", r"\.replace_if_spare\(\)", ".replace()"),
     ("Server::compatible", r"\s*\.compatible\([^()]*\)", ""),
     (
         "subscriptions::Event",

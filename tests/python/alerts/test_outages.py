@@ -200,7 +200,7 @@ class Outages(unittest.TestCase):
         cluster.until("the shards rest", lambda: cluster.tool("groups")["states"].keys() == {"asleep"})
         self.note_health()
         voters = cluster.tool("groups", "variables/0")["groups"][0]["voters"]
-        self.lose_disks(*voters[1:], flags=["--replace"])
+        self.lose_disks(*voters[1:], flags=["--replace-risking-loss"])
         self.wait_for_line(voters[0], "lovebird groups revive")
         self.assert_fires("LovebirdGroupWithoutLeader")
 

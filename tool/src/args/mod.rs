@@ -400,13 +400,17 @@ pub(crate) enum Online {
     /// Writes the state of one Raft group to FILE, and verifies that file. With --out, the command backs up
     /// the whole cluster instead. With --follow, it keeps an archive from which you can restore past moments.
     Export {
-        /// The file to write. The state comes from the first node that answers. The file is named
-        /// FILE.partial until it is complete and fsynced.
+        /// The file to write. It has every command that was acknowledged before, and is named FILE.partial
+        /// until it is complete and fsynced.
         #[arg(value_name = "FILE", required_unless_present_any = ["out", "follow"], conflicts_with_all = ["out", "every", "keep"])]
         file: Option<PathBuf>,
         /// Replace FILE if it exists.
         #[arg(long, conflicts_with = "out")]
         force: bool,
+        /// Take the state of the first node that answers, even if it lacks acknowledged commands. This also works
+        /// without a leader, and for a parked shard.
+        #[arg(long, conflicts_with = "out")]
+        allow_stale: bool,
         /// The Raft group to write to FILE, such as orders/17, `directory` or 0. In a sharded cluster, FILE
         /// requires this option.
         #[arg(long, value_name = "GROUP", conflicts_with = "out")]

@@ -42,7 +42,7 @@ impl SnapshotTimeout {
     /// Starts the export for a backup on one node.
     pub(super) async fn export(&self, address: &str, node: &Operator) -> Result<Export, OperatorError> {
         let timeout = self.0.get();
-        runtime::timeout(timeout, node.export_acknowledged()).await.unwrap_or_else(|_| {
+        runtime::timeout(timeout, node.export()).await.unwrap_or_else(|_| {
             self.0.set((timeout * 2).min(Self::MAX).max(timeout));
             Err(OperatorError::Unavailable(format!(
                 "{address} took no snapshot within {timeout:?} (--patience allows more)"
@@ -56,11 +56,12 @@ pub(super) async fn run(
     path: &Path,
     group: Option<&str>,
     if_exists: IfExists,
+    allows_stale: bool,
     output: &mut Output,
 ) -> Result<Answer, Failure> {
     let mut partial_file = PartialFile::new(path, if_exists)?;
     let whole = async {
-        let (node, export) = begin(cluster).await?;
+        let (node, export) = begin(cluster, allows_stale).await?;
         if group.is_none() {
             let advice = "make a backup of all groups with --out DIR, or name one with --group";
             check_only_group(cluster, TASK, advice).await?;
@@ -87,11 +88,12 @@ pub(super) fn interrupted() -> Failure {
 }
 
 /// Starts the export on the first node that answers. Returns the address of this node, and the export.
-async fn begin(cluster: &Cluster) -> Result<(String, Export), Failure> {
+async fn begin(cluster: &Cluster, allows_stale: bool) -> Result<(String, Export), Failure> {
     let mut reasons = Vec::new();
     let nodes: Vec<(&String, Operator)> = cluster.node_operators().collect();
     for (node, operator) in nodes {
-        match operator.export().await {
+        let begun = if allows_stale { operator.export_stale().await } else { operator.export().await };
+        match begun {
             Ok(export) => return Ok((node.clone(), export)),
             Err(error) => reasons.push(reason(error)),
         }

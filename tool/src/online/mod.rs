@@ -278,9 +278,9 @@ async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Re
         Online::Audit(_) => return audit::run(cluster, is_one_group, output).await,
         Online::Keys(arguments) => keys::run(cluster, &arguments, output).await,
         Online::Snapshot(_) => snapshot::run(cluster).await,
-        Online::Export { file: Some(file), force, group, .. } => {
+        Online::Export { file: Some(file), force, allow_stale, group, .. } => {
             let if_exists = if force { IfExists::Replace } else { IfExists::Refuse };
-            export::run(cluster, &file, group.as_deref(), if_exists, output).await
+            export::run(cluster, &file, group.as_deref(), if_exists, allow_stale, output).await
         }
         Online::Export { .. } => unreachable!("the arguments require a file or a folder"),
         change @ (Online::Add { .. }

@@ -52,7 +52,7 @@ fn an_operator_skips_a_panic_and_the_developer_runs_it_again_on_a_backup() {
     });
     assert!(tool(&cluster, &["skip"]).1.contains("parked"));
     let backup = cluster.directory().join("backup").display().to_string();
-    assert!(tool(&cluster, &["export", &backup]).0);
+    assert!(tool(&cluster, &["export", &backup, "--allow-stale"]).0);
     let folder = cluster.directory().join("backups").display().to_string();
     let (has_exported, text) = tool(&cluster, &["export", "--out", &folder]);
     assert!(!has_exported && text.contains("before record 2") && text.contains("lovebird skip"), "{text}");

@@ -269,27 +269,28 @@ impl Operator {
         self.first_answer(|node| node.take_snapshot(self.group)).await
     }
 
-    /// Reads a snapshot from the first node that answers, piece by piece. The snapshot covers all records that this node has applied. Write
-    /// the pieces to a file, one after the other. You can start a new cluster from this file.
+    /// Reads a snapshot that has every command that was acknowledged before this call, piece by piece. So the group needs a leader.
+    /// Write the pieces to a file, one after the other. You can start a new cluster from this file.
     ///
     /// This call has no timeout, because the node may first take a new snapshot.
     ///
     /// # Errors
     /// [`OperatorError::Unavailable`] if no node has sent a snapshot. The text has the error of the last node.
     pub async fn export(&self) -> Result<Export, OperatorError> {
-        Ok(Export { pieces: self.first_answer(|node| node.export(self.group)).await?, received: 0 })
-    }
-
-    /// Like [`Operator::export`], but the snapshot has every command that was acknowledged before this call. So the group needs a leader.
-    ///
-    /// # Errors
-    /// As there.
-    pub async fn export_acknowledged(&self) -> Result<Export, OperatorError> {
         let pieces = self.first_answer(|node| async move {
             calls::backlog(node, self.group, 0, true).await?;
             node.export(self.group).await
         });
         Ok(Export { pieces: pieces.await?, received: 0 })
+    }
+
+    /// Like [`Operator::export`], but takes what the first node that answers has applied. **The snapshot may lack acknowledged
+    /// commands.** It needs no leader, and also copies a parked shard.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn export_stale(&self) -> Result<Export, OperatorError> {
+        Ok(Export { pieces: self.first_answer(|node| node.export(self.group)).await?, received: 0 })
     }
 
     /// Makes a call at all nodes at the same time, and waits [`REPLY_TIMEOUT`] at most.

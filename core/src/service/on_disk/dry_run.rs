@@ -42,7 +42,7 @@ impl LiveStore {
     ) -> io::Result<Result<(), String>> {
         let no_image = || {
             io::Error::other(
-                "a state on disk needs a backup: run `lovebird export FILE`, and give --file FILE",
+                "a state on disk needs a backup: run `lovebird export FILE --allow-stale`, and give --file FILE",
             )
         };
         let mut state = open_state(file.ok_or_else(no_image)?, &mut io::sink())?;

@@ -122,7 +122,7 @@ impl<'a> Source<'a> {
             refused => Error::Refused(refused.to_string()),
         };
         let timeout = *lock(&self.cluster.snapshot_timeout);
-        let Ok(export) = runtime::timeout(timeout, node.export_acknowledged()).await else {
+        let Ok(export) = runtime::timeout(timeout, node.export()).await else {
             *lock(&self.cluster.snapshot_timeout) = (timeout * 2).min(SNAPSHOT_TIMEOUT_MAX).max(timeout);
             self.cluster.suspect(address);
             return Err(Error::Unavailable(format!("{address} took no snapshot within {timeout:?}")));

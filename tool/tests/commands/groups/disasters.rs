@@ -91,7 +91,7 @@ fn a_group_without_a_majority_is_recreated_after_its_node_was_given_up() {
     nodes.fill("orders");
     assert_eq!(nodes.row("orders/0")["voters"], json!([1, 2]));
     nodes.stop(2);
-    let left = nodes.json(&format!("export {} --group orders/0", nodes.path("left").display()));
+    let left = nodes.json(&format!("export {} --group orders/0 --allow-stale", nodes.path("left").display()));
     assert_eq!(left["index"], 1);
     let recreate = "groups recreate orders/0 --destroy-data";
     assert!(nodes.tool(recreate).refused().contains("first ask to remove or replace them"));
@@ -253,20 +253,14 @@ fn a_checked_replacement_refuses_while_a_group_needs_the_former_disk() {
         let mut builder =
             NodeBuilder::new(|| HookedSum::factory(|_, _| {})(3)).cluster("test").id(3).data_dir(&data);
         builder = (1..=3).fold(builder, |builder, id| builder.member(id, nodes.cluster.address(id)));
-        builder = builder.listen(nodes.cluster.address(3)).replicas(replicas).replace_if_spare();
+        builder = builder.listen(nodes.cluster.address(3)).replicas(replicas).replace();
         builder = builder.groups("orders", 3, |_| HookedSum::factory(|_, _| {})(3));
-        // Until the others have a leader in each group, the check fails for another reason.
-        let started =
-            until("the check has a result", || match nodes.runtime.block_on(builder.clone().start()) {
-                Ok(node) => Some(Ok(node)),
-                Err(error) => {
-                    (!is_spare && error.to_string().contains("the group orders/")).then_some(Err(error))
-                }
-            });
+        let started = nodes.runtime.block_on(builder.start());
         assert_eq!((started.is_ok(), data.exists()), (is_spare, is_spare));
         match started {
             Ok(node) => nodes.runtime.block_on(node.shutdown()),
-            Err(_) => {
+            Err(error) => {
+                assert!(error.to_string().contains("the group orders/"), "{error}");
                 fs::rename(&unmounted, &data).unwrap();
                 nodes.resume(3);
             }
