@@ -26,7 +26,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
     for (id, listener) in (1..).zip(listeners) {
         let builder = NodeBuilder::new(Leases::default)
             .recommended()
-            .refuse_changed_types()
             .follow_clock_jumps(std::time::Duration::from_hours(24))
             .cluster("leases")
             .id(id)

@@ -47,7 +47,6 @@ pub(crate) use settings::report_unfit;
 /// let addresses = ["10.0.0.1:7001", "10.0.0.2:7001", "10.0.0.3:7001"];
 /// let node = NodeBuilder::new(make)
 ///     .recommended()
-///     .refuse_changed_types()
 ///     .cluster("orders")
 ///     .id(id)
 ///     .member(1, addresses[0])
@@ -108,14 +107,21 @@ impl<S: Service> NodeBuilder<S> {
         self.fast_failover()
     }
 
-    /// Refuses to start if variants or fields in the service's commands, replies or snapshots have changed places since the node last
-    /// ran. Without this call, the node only warns. bincode stores positions and not names, so such a build would give stored data
-    /// another meaning, whatever its version. The error names the parts.
+    /// Refuses to start if variants or fields in the service's commands, replies or snapshots have changed their places or their types
+    /// since the node last ran. This is the default, and undoes [`NodeBuilder::risk_misreading_data`]. bincode stores neither names nor
+    /// types, so such a build would give stored data another meaning, whatever its version. The error names the parts.
     ///
     /// Renaming, appending and rolling back pass. A node with a new data directory has nothing to compare with. The check covers all
     /// groups. [The guide](crate::guide::upgrades) says which changes it cannot see.
     pub fn refuse_changed_types(mut self) -> Self {
         self.settings.config.refuses_changed_types = true;
+        self
+    }
+
+    /// Only warns of what [`NodeBuilder::refuse_changed_types`] refuses. **Stored commands may then get other results, such as −5 in
+    /// place of 5.**
+    pub fn risk_misreading_data(mut self) -> Self {
+        self.settings.config.refuses_changed_types = false;
         self
     }
 

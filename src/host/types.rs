@@ -25,8 +25,8 @@ impl Host {
         let findings = known.accept(&self.program.layouts);
         if !findings.is_empty() {
             let text = format!(
-                "this build gives stored data another meaning, because bincode stores positions and not names: {}. Restore the old \
-                 order, and add new variants at the end. If you know that all stored values keep their meaning, delete {}",
+                "this build gives stored data another meaning, because bincode stores neither names nor types: {}. Restore the old \
+                 types, and add new variants at the end. If you know that all stored values keep their meaning, delete {}",
                 findings.join("; "),
                 file.display()
             );
@@ -34,7 +34,7 @@ impl Host {
                 return Err(StartError::Config(text));
             }
             let text = format!(
-                "{text}. The node starts all the same. What it stores from now on has the new order, so a return to the old one would change that, too"
+                "{text}. The node starts all the same. What it stores from now on has the new types, so a return to the old ones would change that, too"
             );
             // A program without logs must hear of this, too.
             match tracing::enabled!(tracing::Level::WARN) {

@@ -264,6 +264,11 @@ impl<S: Service> Server<S> {
         self.node(NodeBuilder::refuse_changed_types)
     }
 
+    /// See [`NodeBuilder::risk_misreading_data`].
+    pub fn risk_misreading_data(self) -> Self {
+        self.node(NodeBuilder::risk_misreading_data)
+    }
+
     /// Makes room for this rate of requests with a plain `Idempotency-Key`. [`NodeBuilder::idempotency_keys`] states the memory.
     /// The flag `--key-expiry-ms` overrides the expiry, but does not change the budget.
     pub fn idempotency_keys(self, per_second: u64, expiry: std::time::Duration) -> Self {

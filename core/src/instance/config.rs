@@ -66,7 +66,7 @@ pub struct Config {
     pub repairs: bool,
     /// Without this, a record that fails stops its replica.
     pub failed_records: Option<FailedRecords>,
-    /// Whether a type whose parts have changed places prevents the start.
+    /// Whether a type that would misread stored data prevents the start.
     pub refuses_changed_types: bool,
     /// Log time follows a jump of the wall clocks up to this length.
     pub clock_jump_max: Duration,
@@ -183,7 +183,7 @@ impl Default for Config {
             tenants: None,
             repairs: true,
             failed_records: None,
-            refuses_changed_types: false,
+            refuses_changed_types: true,
             clock_jump_max: Duration::ZERO,
             has_fast_failover: false,
             compression: Compression::default(),

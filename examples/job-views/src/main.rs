@@ -45,7 +45,6 @@ fn main() -> ExitCode {
 
     let mut server = Server::new(NoService::default)
         .recommended()
-        .refuse_changed_types()
         .trusted_origins([])
         .topic::<View>("views", 2, Retention::forever())
         .topic::<Hour>("hours", 1, Retention::forever())

@@ -17,7 +17,6 @@ pub fn main() -> ExitCode {
     Server::new(Locks::default)
         .name("locks")
         .recommended()
-        .refuse_changed_types()
         .trusted_origins([])
         .main_with_console(7101, console)
 }

@@ -17,7 +17,6 @@ pub fn main() -> ExitCode {
     Server::new(Book::default)
         .name("order-book")
         .recommended()
-        .refuse_changed_types()
         .trusted_origins([])
         .main_with_console(7301, console)
 }

@@ -31,7 +31,6 @@ async fn serve() -> Result<(), Box<dyn Error>> {
     let port = SharedPort::new();
     let node = NodeBuilder::new(Fleet::default)
         .recommended()
-        .refuse_changed_types()
         .cluster("scheduler")
         .id(id)
         .members(members)

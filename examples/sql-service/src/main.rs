@@ -8,7 +8,6 @@ fn main() -> std::process::ExitCode {
     Server::new(|| OnDisk::new(Database))
         .name("sql")
         .recommended()
-        .refuse_changed_types()
         .trusted_origins([])
         .routes(http::routes())
         .query_path("/db/query")

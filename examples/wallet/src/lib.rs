@@ -101,7 +101,7 @@ pub fn links<S: AnyWallet>() -> [Feed; 2] {
 pub fn server<S: AnyWallet>(make: fn() -> S) -> lovebird::serve::Server<S> {
     let [credits, refunds] = links::<S>();
     let server = lovebird::serve::Server::new(make).groups(WALLETS, 1).feed(credits).feed(refunds);
-    server.openapi().described_events::<Payment>().recommended().refuse_changed_types().trusted_origins([])
+    server.openapi().described_events::<Payment>().recommended().trusted_origins([])
 }
 
 fn unix_ms(time: SystemTime) -> i64 {

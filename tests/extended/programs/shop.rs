@@ -48,7 +48,7 @@ impl DiskStateMachine for Shop {
 }
 
 fn main() -> std::process::ExitCode {
-    lovebird::serve::Server::new(|| OnDisk::new(Shop)).recommended().refuse_changed_types().main()
+    lovebird::serve::Server::new(|| OnDisk::new(Shop)).recommended().main()
 }
 
 /// The guide quotes `main` as a user writes it.

@@ -1,4 +1,4 @@
-//! A build whose variants have changed places meets the data of an earlier one.
+//! A build whose variants have changed their places or their types meets the data of an earlier one.
 
 use std::marker::PhantomData;
 use std::path::Path;
@@ -39,6 +39,24 @@ impl Change for Swapped {
             Swapped::Add(number) => number,
             Swapped::Subtract(number) => -number,
         }
+    }
+}
+
+impl Change for u32 {
+    fn amount(self) -> i64 {
+        self.into()
+    }
+}
+
+impl Change for i32 {
+    fn amount(self) -> i64 {
+        self.into()
+    }
+}
+
+impl Change for i64 {
+    fn amount(self) -> i64 {
+        self
     }
 }
 
@@ -90,10 +108,8 @@ async fn sum_after<C: Change>(builder: NodeBuilder<Counter<C>>, commands: Vec<C>
 async fn swapped_variants_are_refused_and_the_old_build_starts_again() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path();
-    let refusal =
-        async || sum_after(counter::<Swapped>(data).refuse_changed_types(), vec![]).await.unwrap_err();
-    let old =
-        async |commands| sum_after(counter::<Old>(data).refuse_changed_types(), commands).await.unwrap();
+    let refusal = async || sum_after(counter::<Swapped>(data), vec![]).await.unwrap_err();
+    let old = async |commands| sum_after(counter::<Old>(data), commands).await.unwrap();
     assert_eq!(old(vec![Old::Add(5)]).await, 5);
 
     let text = refusal().await.to_string();
@@ -101,8 +117,8 @@ async fn swapped_variants_are_refused_and_the_old_build_starts_again() {
         text.contains("in the commands, `Subtract` has moved from position 2 to 1, and `Add` has moved"),
         "{text}"
     );
-    // A released program only warns. The node goes on remembering the old order.
-    assert_eq!(sum_after(counter::<Swapped>(data), vec![]).await.unwrap(), -5);
+    // A program that takes the risk only warns. The node goes on remembering the old order.
+    assert_eq!(sum_after(counter::<Swapped>(data).risk_misreading_data(), vec![]).await.unwrap(), -5);
     assert_eq!(refusal().await.to_string(), text);
     assert_eq!(old(vec![]).await, 5);
 
@@ -113,16 +129,27 @@ async fn swapped_variants_are_refused_and_the_old_build_starts_again() {
     assert_eq!(refusal().await.to_string(), text);
 
     std::fs::remove_file(record).unwrap();
-    assert_eq!(sum_after(counter::<Swapped>(data).refuse_changed_types(), vec![]).await.unwrap(), -5);
+    assert_eq!(sum_after(counter::<Swapped>(data), vec![]).await.unwrap(), -5);
 }
 
 #[tokio::test]
 async fn the_types_of_shards_are_checked_too() {
     let folder = tempfile::tempdir().unwrap();
-    let first = || placed(NodeBuilder::new(Sum::default), folder.path()).refuse_changed_types();
+    let first = || placed(NodeBuilder::new(Sum::default), folder.path());
     let old = first().groups("counters", 2, |_| Counter::<Old>(0, PhantomData));
     old.start().await.unwrap().shutdown().await;
     let swapped = first().groups("counters", 2, |_| Counter::<Swapped>(0, PhantomData));
     let text = swapped.start().await.unwrap_err().to_string();
     assert!(text.contains("in the commands of `counters`, `Subtract` has moved"), "{text}");
+}
+
+#[tokio::test]
+async fn a_type_that_would_misread_stored_commands_is_refused_and_a_wider_one_starts() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path();
+    assert_eq!(sum_after(counter::<i32>(data), vec![5]).await.unwrap(), 5);
+    let text = sum_after(counter::<u32>(data), vec![]).await.unwrap_err().to_string();
+    assert!(text.contains("in the commands, the value has changed from i32 to u32"), "{text}");
+    assert_eq!(sum_after(counter::<i64>(data), vec![]).await.unwrap(), 5);
+    assert_eq!(sum_after(counter::<i32>(data), vec![]).await.unwrap(), 5);
 }

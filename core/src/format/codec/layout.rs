@@ -6,12 +6,30 @@ use std::io;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::retyped::retyped_parts;
 use crate::format::skip::{seal, unseal};
 
 /// How many accepted layouts a node remembers for each type. A rollback to any of them passes the check.
 const EARLIER_MAX: usize = 256;
 
-/// A type and all types within it. The first one is the type itself. Empty for a type without parts, and for an unknown one.
+/// The name of the part that stands for the whole type.
+pub(super) const WHOLE: &str = "the whole value";
+
+/// The kinds of values, as they are stored in [`Part::leaf`].
+pub(super) mod kind {
+    /// Begins the kinds that release 0.2.4 knows, too. Each is the name of a method of serde's `Deserializer`.
+    pub(crate) const OF_METHOD: &str = "deserialize_";
+    pub(crate) const UNIT: &str = "unit";
+    /// A struct, a tuple or a newtype.
+    pub(crate) const FIELDS: &str = "fields";
+    pub(crate) const ENUM: &str = "enum";
+    pub(crate) const OPTION: &str = "option";
+    pub(crate) const LIST: &str = "list";
+    pub(crate) const MAP: &str = "map";
+}
+
+/// A type and all types within it, each as the list of its parts. The first one is the type itself, if that has parts. The last list
+/// has only the part `WHOLE`; release 0.2.4 neither writes nor needs it. Empty for an unknown type.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
     pub(super) types: Vec<Vec<Part>>,
@@ -30,11 +48,25 @@ pub(super) struct Part {
     pub(super) names: Vec<String>,
     /// The index of its type in `Layout::types`.
     pub(super) inner: Option<u32>,
-    /// The kind of its value, if that has no parts.
+    /// The [`kind`] of its value. Empty if that is unknown.
     pub(super) leaf: String,
 }
 
+impl Part {
+    pub(super) fn leaf_in_0_2_4(&self) -> &str {
+        if self.leaf.starts_with(kind::OF_METHOD) { &self.leaf } else { "" }
+    }
+}
+
 impl Layout {
+    /// The kind of the type itself, and the index of its parts.
+    pub(super) fn whole(&self) -> (&str, Option<u32>) {
+        match self.types.last().map(Vec::as_slice) {
+            Some([whole]) if whole.names == [WHOLE] => (&whole.leaf, whole.inner),
+            last => ("", last.map(|_| 0)),
+        }
+    }
+
     /// The parts of a type. A list, an `Option` or a newtype stands for what it holds.
     fn parts(&self, mut place: Option<u32>) -> &[Part] {
         // The loop is bounded, because a recursive type may wrap nothing but itself.
@@ -55,7 +87,7 @@ impl Layout {
             let [own_parts, others_parts] = [(self, own), (other, others)].map(|(layout, part)| {
                 part.inner.and_then(|place| layout.types.get(place as usize)).map_or(&[][..], Vec::as_slice)
             });
-            if own.leaf != others.leaf || own_parts.len() != others_parts.len() {
+            if own.leaf_in_0_2_4() != others.leaf_in_0_2_4() || own_parts.len() != others_parts.len() {
                 return false;
             }
             if seen.insert((own.inner, others.inner)) {
@@ -133,7 +165,7 @@ struct Known {
 }
 
 impl KnownLayouts {
-    /// Accepts each layout that gives stored values their old meaning. For each other one, returns a sentence about what has moved, and
+    /// Accepts each layout that gives stored values their old meaning. For each other one, returns a sentence about what has changed, and
     /// keeps the layout that was known before.
     pub fn accept(&mut self, layouts: &Layouts) -> Vec<String> {
         let mut findings = Vec::new();
@@ -141,9 +173,13 @@ impl KnownLayouts {
             let known = self.0.entry(values.clone()).or_default();
             let digest = layout.digest();
             if !known.accepted.contains(&digest) {
-                let moved = layout.moved_since(&known.latest);
-                if !moved.is_empty() {
-                    findings.push(format!("in {values}, {}", moved.join(", and ")));
+                // A move also shows as changed types, but its names say more.
+                let mut changes = layout.moved_since(&known.latest);
+                if changes.is_empty() {
+                    changes = retyped_parts(&known.latest, layout);
+                }
+                if !changes.is_empty() {
+                    findings.push(format!("in {values}, {}", changes.join(", and ")));
                     continue;
                 }
                 known.accepted.insert(0, digest);
@@ -584,13 +620,23 @@ mod tests {
                     B { x: u8, y: u8 },
                 }
             ),
+        ];
+        assert_eq!(starts(builds), [""; 6]);
+    }
+
+    #[test]
+    fn the_comparison_of_endless_types_ends() {
+        let builds = [
+            of!(
+                struct T(Box<T>);
+            ),
+            of!(
+                struct T(Box<T>, u8);
+            ),
             of!(
                 struct T(Option<Box<T>>);
             ),
-            of!(
-                struct T;
-            ),
         ];
-        assert_eq!(starts(builds), [""; 8]);
+        assert_eq!(starts(builds), [""; 3]);
     }
 }

@@ -7,6 +7,7 @@ pub(crate) mod cbor;
 mod decoder;
 mod encoder;
 pub(crate) mod probe;
+mod retyped;
 #[doc(hidden)]
 pub mod layout;
 #[cfg(all(test, not(madsim)))]

@@ -16,7 +16,7 @@ use serde::de::{
 };
 
 use super::decoder::Input;
-use super::layout::{Layout, Part};
+use super::layout::{Layout, Part, WHOLE, kind};
 
 type Name = &'static str;
 
@@ -40,8 +40,8 @@ const PARTS_MAX: usize = 1024;
 #[error("the walk has ended")]
 enum Found {
     Nothing,
-    /// The visitor of a type, the names of its parts if they have some, and their number.
-    Parts(Name, &'static [Name], usize),
+    /// The kind of a type, its visitor, the names of its parts if they have some, and their number.
+    Parts(Name, Name, &'static [Name], usize),
     /// The sample does not fit this type.
     WrongSample(Name),
     /// No sample fits this type, so the walk cannot pass it.
@@ -64,8 +64,7 @@ pub(crate) fn unfit_part<T: DeserializeOwned>() -> Option<Name> {
 
 /// The names and positions in `T`, as far as a walk reaches them.
 pub(crate) fn layout<T: DeserializeOwned>() -> Layout {
-    let Survey { types, obstacles, .. } = explore::<T>();
-    Layout { types: types.into_iter().map(join_aliases).collect(), obstacles, is_last: false }
+    explore::<T>().into_layout()
 }
 
 /// serde lists the aliases of a part beside its name, as if they were parts.
@@ -83,8 +82,19 @@ fn join_aliases(listed: Vec<Listed>) -> Vec<Part> {
 struct Survey {
     /// The parts of each type that has some.
     types: Vec<Vec<Listed>>,
+    /// The kind of the explored type itself.
+    kind: Name,
     unfit: Option<Name>,
     obstacles: BTreeSet<Name>,
+}
+
+impl Survey {
+    fn into_layout(self) -> Layout {
+        let inner = (!self.types.is_empty()).then_some(0);
+        let whole = Part { names: vec![WHOLE.to_owned()], inner, leaf: self.kind.to_owned() };
+        let types = self.types.into_iter().map(join_aliases).chain([vec![whole]]).collect();
+        Layout { types, obstacles: self.obstacles, is_last: false }
+    }
 }
 
 struct Listed {
@@ -118,7 +128,8 @@ fn search(run: fn(Walk<'_>) -> Option<Found>) -> Survey {
             fields: &[],
         }) {
             Some(Found::Unfit(name)) => survey.unfit = survey.unfit.or(Some(name)),
-            Some(Found::Parts(visitor, fields, count)) => {
+            Some(Found::Parts(kind, visitor, fields, count)) => {
+                leaf = kind;
                 // The variants of an enum have visitors with the same name.
                 let place = places.entry((visitor, fields, path.last().copied())).or_insert_with(|| {
                     let parts = 0..count.min(PARTS_MAX);
@@ -146,6 +157,8 @@ fn search(run: fn(Walk<'_>) -> Option<Found>) -> Survey {
         if let Some(&part) = path.last() {
             let listed = &mut survey.types[outer][part];
             *listed = Listed { identity: identity.get(), inner, leaf, ..*listed };
+        } else {
+            survey.kind = leaf;
         }
     }
     survey
@@ -166,8 +179,8 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    fn choose(self, visitor: Name, fields: &'static [Name], count: usize) -> Result<Self, Found> {
-        let (&part, path) = self.path.split_first().ok_or(Found::Parts(visitor, fields, count))?;
+    fn choose(self, kind: Name, visitor: Name, fields: &'static [Name], count: usize) -> Result<Self, Found> {
+        let (&part, path) = self.path.split_first().ok_or(Found::Parts(kind, visitor, fields, count))?;
         Ok(Walk { path, part, fields, ..self })
     }
 
@@ -194,9 +207,9 @@ macro_rules! ends {
 }
 
 macro_rules! parts {
-    ($($method:ident($($argument:tt: $type:ty),*) => $visit:ident($fields:expr, $count:expr);)*) => {$(
+    ($($method:ident($($argument:tt: $type:ty),*) => $visit:ident($kind:expr, $fields:expr, $count:expr);)*) => {$(
         fn $method<V: Visitor<'de>>(self, $($argument: $type,)* visitor: V) -> Result<V::Value, Found> {
-            visitor.$visit(self.choose(type_name::<V>(), $fields, $count)?)
+            visitor.$visit(self.choose($kind, type_name::<V>(), $fields, $count)?)
         }
     )*};
 }
@@ -208,20 +221,22 @@ impl<'de> Deserializer<'de> for Walk<'_> {
     ends!(|_, method| Found::Leaf(method) => deserialize_bool deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_u8
         deserialize_u16 deserialize_u32 deserialize_u64 deserialize_f32 deserialize_f64 deserialize_char deserialize_str
         deserialize_string deserialize_bytes deserialize_byte_buf deserialize_unit deserialize_ignored_any);
+    ends!(|_, _| Found::Leaf("i128") => deserialize_i128);
+    ends!(|_, _| Found::Leaf("u128") => deserialize_u128);
 
     parts! {
-        deserialize_option() => visit_some(&[], 1);
-        deserialize_newtype_struct(_: Name) => visit_newtype_struct(&[], 1);
-        deserialize_seq() => visit_seq(&[], 1);
-        deserialize_tuple(count: usize) => visit_seq(&[], count);
-        deserialize_tuple_struct(_: Name, count: usize) => visit_seq(&[], count);
-        deserialize_map() => visit_map(&[], 2);
-        deserialize_struct(_: Name, fields: &'static [Name]) => visit_map(fields, fields.len());
-        deserialize_enum(_: Name, variants: &'static [Name]) => visit_enum(variants, variants.len());
+        deserialize_option() => visit_some(kind::OPTION, &[], 1);
+        deserialize_newtype_struct(_: Name) => visit_newtype_struct(kind::FIELDS, &[], 1);
+        deserialize_seq() => visit_seq(kind::LIST, &[], 1);
+        deserialize_tuple(count: usize) => visit_seq(kind::FIELDS, &[], count);
+        deserialize_tuple_struct(_: Name, count: usize) => visit_seq(kind::FIELDS, &[], count);
+        deserialize_map() => visit_map(kind::MAP, &[], 2);
+        deserialize_struct(_: Name, fields: &'static [Name]) => visit_map(kind::FIELDS, fields, fields.len());
+        deserialize_enum(_: Name, variants: &'static [Name]) => visit_enum(kind::ENUM, variants, variants.len());
     }
 
     fn deserialize_unit_struct<V: Visitor<'de>>(self, _: Name, _: V) -> Result<V::Value, Found> {
-        Err(Found::Nothing)
+        Err(Found::Leaf(kind::UNIT))
     }
 
     fn is_human_readable(&self) -> bool {
@@ -277,7 +292,7 @@ impl<'de> VariantAccess<'de> for Walk<'_> {
     type Error = Found;
 
     fn unit_variant(self) -> Result<(), Found> {
-        Err(Found::Nothing)
+        Err(Found::Leaf(kind::UNIT))
     }
 
     fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Found> {
@@ -285,7 +300,7 @@ impl<'de> VariantAccess<'de> for Walk<'_> {
     }
 
     parts! {
-        tuple_variant(count: usize) => visit_seq(&[], count);
-        struct_variant(fields: &'static [Name]) => visit_map(fields, fields.len());
+        tuple_variant(count: usize) => visit_seq(kind::FIELDS, &[], count);
+        struct_variant(fields: &'static [Name]) => visit_map(kind::FIELDS, fields, fields.len());
     }
 }
