@@ -164,7 +164,7 @@ def server(program: Path) -> Iterator[str]:
     yield table([with_variable(option) for option in node.options if option.flag not in FLAGS_OF_THE_EXAMPLE])
     init = parse(help_text(program, ["PROGRAM", "init"]))
     yield "## Form a new cluster"
-    yield "Nodes with `--auto-join` [wait for this command](../operations.md#join-automatically)."
+    yield "Beyond loopback, and with `--auto-join`, nodes [wait for this command](../operations.md#init)."
     yield code(init.usage[0])
     yield table([with_variable(option) for option in init.options])
     reshape = parse(help_text(program, ["PROGRAM", "reshape"]))

@@ -44,8 +44,9 @@ impl<S> NodeBuilder<S> {
     }
 }
 
-/// Lets nodes with [`NodeBuilder::auto_join`] form a new cluster. Pass the data directory of the initial member with the lowest id,
-/// before or during its start. The cluster forms when all initial members run, unless a node has data.
+/// Lets a new cluster form, as `lovebird init` does. Only nodes that are all on loopback, without [`NodeBuilder::auto_join`], need no
+/// such call. Pass the data directory of the initial member with the lowest id, before or during its start. The cluster forms when all
+/// initial members run, unless a node has data.
 ///
 /// **Call this only at an operator's request, never at each start.** Otherwise, nodes that have lost their disks would serve an empty
 /// state instead of waiting for a restore.

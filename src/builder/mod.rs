@@ -38,8 +38,9 @@ pub(crate) use settings::report_unfit;
 
 /// Configures a node and starts it.
 ///
-/// Give all nodes of a new cluster the same cluster name and the same initial members. They then form the cluster automatically. You can
-/// start them in any order:
+/// Give all nodes of a new cluster the same cluster name and the same initial members. You can start them in any order. On loopback,
+/// they form the cluster by themselves. Elsewhere, the one with the lowest id waits in its start until an operator runs `lovebird init`,
+/// or your program calls [`init_cluster`]:
 ///
 /// ```no_run
 /// # use lovebird::{NodeBuilder, Service, Tls};
@@ -381,7 +382,7 @@ impl<S: Service> NodeBuilder<S> {
     /// Opens the data directory and starts the node. The node then asks the other members whether its own data is up to date. If some
     /// members do not answer, the node continues after a few seconds. When this method returns, the node accepts connections, but it may
     /// not have a cluster yet. The node forms or joins its cluster in the background. If you propose a command before the cluster is ready,
-    /// the command waits.
+    /// the command waits. Beyond loopback, this method waits for [`init_cluster`] on an empty node that would form a new cluster.
     ///
     /// Call this within a tokio runtime with time and I/O. The node runs on this runtime until you call [`Node::shutdown`], even if you
     /// drop all handles. After the shutdown, you can start the node again from the same directory, even in the same process. If you drop

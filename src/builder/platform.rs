@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use lovebird_core::error::StartError;
+use lovebird_core::formation::is_loopback;
 use lovebird_core::ports::access::Authorizer;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{Endpoint, Health, Transport};
@@ -82,6 +83,12 @@ impl Platform for RealPlatform {
 
     fn is_start_wanted(&self) -> bool {
         self.wanted.strong_count() > 0
+    }
+
+    fn needs_init(&self) -> bool {
+        // A node on a shared port does not know where that listens.
+        let listen = Some(&self.config.listen).filter(|listen| !listen.is_empty());
+        !self.config.members.values().chain(listen).all(|address| is_loopback(address))
     }
 
     fn open_files_max(&self) -> Option<usize> {

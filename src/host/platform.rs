@@ -37,6 +37,11 @@ pub trait Platform: Send + Sync {
         true
     }
 
+    /// Whether only `init` may found a cluster. A test and the simulator are their own operators.
+    fn needs_init(&self) -> bool {
+        false
+    }
+
     /// The incarnation that the data directory gets if it is new.
     fn new_incarnation(&self) -> u64 {
         runtime::random_u64()

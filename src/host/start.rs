@@ -72,8 +72,13 @@ impl Host {
             let entrance = self.enter_automatically(&*transport).await?;
             listener = self.platform.listen().await?;
             entrance
+        } else if self.needs_init() && self.is_unused().await? {
+            drop(listener);
+            let is_init_requested = self.wait_for_init(&*transport).await?;
+            listener = self.platform.listen().await?;
+            self.enter_as_configured(&*transport, repair, is_init_requested).await?
         } else {
-            self.enter_as_configured(&*transport, repair).await?
+            self.enter_as_configured(&*transport, repair, false).await?
         };
         let Entrance { storage, if_empty, contacts, mut names } = entrance;
         if names.is_empty() && if_empty != IfEmpty::Form && !self.holds_groups(&storage).await {
@@ -132,6 +137,7 @@ impl Host {
         &self,
         transport: &dyn Transport,
         repair: &RepairState,
+        is_init_requested: bool,
     ) -> Result<Entrance, StartError> {
         let Discovery { is_new, was_emptied, mut contacts, cluster, names } =
             self.discover(transport, repair).await?;
@@ -155,6 +161,8 @@ impl Host {
             if !is_new {
                 contacts.extend(self.known_addresses().await);
             }
+        } else if self.needs_init() && !is_init_requested && storage.first_log.state().last.is_none() {
+            if_empty = self.without_init(transport, storage.directory.identity().id).await?;
         }
         Ok(Entrance { storage, if_empty, contacts, names })
     }

@@ -129,8 +129,9 @@ fn read(
         )
     });
     let has_auto_join = !overlap(&own(Command::new(name)), &AutoJoinFlag::augment_args(Command::new(name)));
-    let init = InitFlags::augment_args(Command::new("init"))
-        .about("Lets nodes that run with --auto-join form a new cluster. Run it once, on the first node");
+    let init = InitFlags::augment_args(Command::new("init")).about(
+        "Lets a new cluster form, beyond loopback or with --auto-join. Run it once, on the first node",
+    );
     let node = with_shared(NodeFlags::augment_args(Command::new("node")));
     let node = if has_zone { ZoneFlag::augment_args(node) } else { node };
     let node = if has_leader_zone { LeaderZoneFlag::augment_args(node) } else { node };

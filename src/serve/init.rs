@@ -1,4 +1,4 @@
-//! The flag `--auto-join`, and the command `init`, with which such nodes form a new cluster.
+//! The flag `--auto-join`, and the command `init`, which lets a new cluster form.
 
 use std::path::PathBuf;
 

@@ -6,7 +6,7 @@
 //!
 //! - **Founding.** The *founder* is the initial member with the lowest id. It writes the first membership, with the incarnation of each
 //!   member. Before that, every other initial member must answer, have an empty log, and promise to follow only this founder. The module
-//!   `claims` explains why two founders cannot both get followers.
+//!   `claims` explains why two founders cannot both get followers. Beyond loopback, the host starts an empty founder only after `init`.
 //! - **A lost disk.** Assume that a node has an empty log. A peer says that the cluster is already formed, and that the cluster knows this
 //!   node under another incarnation. Then the node has lost its votes and entries, and does not start. If the operator confirms that the
 //!   disk is lost ([`IfEmpty::Replace`]), the node takes part under its new incarnation. A change of the members then replaces the old
@@ -46,6 +46,7 @@ use crate::ports::transport::{Hello, HelloReply, MembershipVersion, TransportErr
 use crate::raft::{Consensus, STOPPED};
 use crate::replica::stop::Stop;
 
+pub use crate::members::loopback::is_loopback;
 pub(crate) use founding::{FirstEntryGuard, listen_time};
 use old_copies::Leaders;
 

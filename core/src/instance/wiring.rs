@@ -383,6 +383,7 @@ impl Foundation {
         };
         Changer {
             model: self.identity.model,
+            initial_members: self.identity.initial_members.clone(),
             consensus: consensus.clone(),
             peers: base.peers.clone(),
             log: self.log.clone(),

@@ -14,10 +14,11 @@ use super::activation::FurtherGroup;
 use super::catch_up::{LearnerProgress, Rounds, remaining};
 use super::goal::{Goal, Step, goal, next};
 use super::hand_over::HandOver;
+use super::loopback::check_growth;
 use super::requests::forward;
 use super::version_upgrade::{UPGRADE_DESCRIPTION, VersionChange, VersionUpgrade};
 use crate::format::drain::Stage;
-use crate::format::identity::{Membership, RaftId};
+use crate::format::identity::{Membership, NodeId, RaftId};
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
@@ -54,6 +55,7 @@ const FINISH_DESCRIPTION: &str = "finish the change of an earlier leader";
 /// Changes the membership.
 pub(crate) struct Changer {
     pub(crate) model: Model,
+    pub(crate) initial_members: BTreeSet<NodeId>,
     pub(crate) consensus: Consensus,
     pub(crate) peers: Arc<Peers>,
     pub(crate) log: Arc<dyn LogStore>,
@@ -196,6 +198,9 @@ impl Changer {
             ));
         }
         let candidate = self.candidate(&change).await?;
+        if self.further.is_none() {
+            check_growth(&change, &now, &self.initial_members)?;
+        }
         if let Some(id) = candidate
             && let Change::Add { address, .. } | Change::Replace { address, .. } = &change
             && now.members.get(&id).is_some_and(|recorded| recorded != address)

@@ -49,6 +49,7 @@ pub(crate) mod goal;
 pub(crate) mod catch_up;
 pub(crate) mod changer;
 mod quorum_checks;
+pub(crate) mod loopback;
 mod requests;
 mod key_budgets;
 mod drain;

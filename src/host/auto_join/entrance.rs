@@ -19,7 +19,7 @@ use crate::host::start::Entrance;
 use crate::host::{Host, Storage, contacts};
 
 /// A node that waits repeats its reason after so many attempts.
-const ATTEMPTS_PER_WARNING: u32 = 30;
+pub(super) const ATTEMPTS_PER_WARNING: u32 = 30;
 
 /// Each of the last attempts before a warning gives slow nodes more time, up to this multiple of the usual.
 pub(super) const PATIENCE_MAX: u32 = 5;
@@ -133,7 +133,7 @@ impl Host {
     }
 
     /// A request serves for one attempt. If it stayed, a mistaken `init` could take effect in a later disaster.
-    async fn take_init_request(&self) -> Result<bool, StartError> {
+    pub(super) async fn take_init_request(&self) -> Result<bool, StartError> {
         let is_requested = self.on_disk(|disk, path| is_init_requested(&*disk, path)).await;
         if is_requested {
             self.on_disk(|disk, path| end_init_request(&*disk, path)).await.map_err(StartError::Storage)?;

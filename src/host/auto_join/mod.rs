@@ -12,12 +12,14 @@
 //!
 //! `survey` asks the other nodes, and `plan` decides. `entrance` acts before the node starts, and `watcher`
 //! afterwards. An empty directory may only be a mount point without its volume. So `former_disk` checks that the
-//! cluster can do without the disk that the node would replace.
+//! cluster can do without the disk that the node would replace. That check, and the wait for `init` (`founder`),
+//! also serve nodes that do not join automatically.
 
 mod survey;
 mod plan;
 mod entrance;
 mod former_disk;
+mod founder;
 mod watcher;
 #[cfg(all(test, not(madsim)))]
 mod tests;

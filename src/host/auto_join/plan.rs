@@ -104,7 +104,7 @@ impl fmt::Display for Obstacle {
         match self {
             Obstacle::NoCluster => f.write_str(
                 "it has no data, and no node with data answers. Start the other nodes, or restore a backup with \
-                 `lovebird import`. To form a new, empty cluster, run this program with the command `init` on the \
+                 `lovebird import`. To form a new, empty cluster, run `lovebird init --data DIRECTORY` on the \
                  first node (`operations::init_cluster`)",
             ),
             Obstacle::NoLeader(node) => write!(

@@ -78,6 +78,7 @@ async fn a_builder_keeps_to_loopback_and_applies_its_rules() {
     assert!(refused.contains("only on loopback") && !data.exists(), "{refused}");
     let builder =
         builder.authorize(|caller, _| Err(Denied::new(format!("not {}", caller.address.unwrap().ip()))));
+    lovebird::operations::init_cluster(&data).unwrap();
     builder.clone().listen("0.0.0.0:0").insecure().start().await.unwrap().shutdown().await;
     let node = builder.listen(&address).start().await.unwrap();
     let refused = lovebird::connect::<Sum>("c", [&address]).with_timeout(LONG).propose(1).await.unwrap_err();

@@ -7,6 +7,8 @@ mod embedded;
 mod formation;
 mod forwarding;
 mod impostors;
+#[cfg(target_os = "linux")]
+mod init;
 mod older_releases;
 mod lost_majority;
 mod older_copies;

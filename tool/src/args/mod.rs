@@ -123,6 +123,13 @@ pub(crate) struct CertificateOptions {
 /// Commands for the data directory of a stopped node.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Offline {
+    /// Lets a new, empty cluster form. Run this once, for the initial member with the lowest id, as the system
+    /// user that runs the node. The node may already be waiting.
+    Init {
+        /// The data directory of that node. It must be empty or not exist.
+        #[arg(long, value_name = "DIR")]
+        data: PathBuf,
+    },
     /// Recovers a cluster from the surviving disks after it has permanently lost its quorum. Stop all nodes
     /// first.
     ///

@@ -11,7 +11,7 @@ mod retirement;
 
 use std::path::Path;
 
-use lovebird_storage::{RealDisk, repair};
+use lovebird_storage::{RealDisk, joining, repair};
 use serde_json::json;
 
 use crate::args::Offline;
@@ -22,6 +22,7 @@ use crate::runtime::run_to_end;
 /// Runs the command and prints the answer.
 pub(crate) fn run(command: Offline, mut output: Output) -> Result<(), Failure> {
     let answer = match command {
+        Offline::Init { data } => request_init(&data)?,
         Offline::Rescue { data, dry_run, cut_at_damage, confirm, succession } => {
             rescue::run(&data, dry_run, cut_at_damage, confirm.as_deref(), &succession, &mut output)?
         }
@@ -46,6 +47,19 @@ pub(crate) fn run(command: Offline, mut output: Output) -> Result<(), Failure> {
         }
     };
     output.answer(&answer)
+}
+
+/// `init`. Only the node can ask the others whether they have data. So this only leaves it a request.
+fn request_init(data: &Path) -> Result<Answer, Failure> {
+    joining::request_init(&RealDisk, data)
+        .map_err(|error| rescue::offline("ask for a new cluster", error))?;
+    let directory = data.display().to_string();
+    Ok(Answer {
+        text: format!(
+            "If {directory} belongs to the first node, a new cluster forms as soon as all initial nodes run, unless a node has data."
+        ),
+        json: json!({ "done": "init", "directory": directory }),
+    })
 }
 
 /// `repair --data`. Only the node has the addresses and the certificate to ask the others. So this only leaves it a request.

@@ -159,3 +159,18 @@ fn unpack_writes_the_database_of_a_backup_and_overwrites_nothing() {
     );
     assert_eq!(sum, Ok(15));
 }
+
+#[test]
+#[ignore = "slow"]
+fn init_lets_a_waiting_node_form_its_cluster_once() {
+    let mut cluster = Cluster::start(1, &[]);
+    cluster.kill_all();
+    fs::remove_dir_all(&cluster.node(1).data).unwrap();
+    cluster.node(1).flags.push("--auto-join".to_owned());
+    cluster.node(1).start();
+    cluster.node(1).wait_for_line("lovebird init");
+    let init = format!("init {}", data(&cluster, &[1]));
+    assert!(run(&init).done().contains("a new cluster forms"));
+    assert_eq!(cluster.propose_with_retries(1, "x+=1").1, 1);
+    assert!(run(&init).refused().contains("already belongs to a cluster"));
+}
