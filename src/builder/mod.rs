@@ -38,8 +38,9 @@ pub(crate) use settings::report_unfit;
 
 /// Configures a node and starts it.
 ///
-/// Give all nodes of a new cluster the same cluster name and the same initial members. They then form the cluster automatically. You can
-/// start them in any order:
+/// Give all nodes of a new cluster the same cluster name and the same initial members. You can start them in any order. On loopback,
+/// they form the cluster by themselves. Elsewhere, the one with the lowest id waits in its start until an operator runs `lovebird init`,
+/// or your program calls [`init_cluster`]:
 ///
 /// ```no_run
 /// # use lovebird::{NodeBuilder, Service, Tls};
@@ -47,7 +48,6 @@ pub(crate) use settings::report_unfit;
 /// let addresses = ["10.0.0.1:7001", "10.0.0.2:7001", "10.0.0.3:7001"];
 /// let node = NodeBuilder::new(make)
 ///     .recommended()
-///     .refuse_changed_types()
 ///     .cluster("orders")
 ///     .id(id)
 ///     .member(1, addresses[0])
@@ -66,7 +66,7 @@ pub(crate) use settings::report_unfit;
 /// |---|---|
 /// | form a new cluster | [`NodeBuilder::member`] for each initial member |
 /// | add a node to a running cluster | [`NodeBuilder::join`], then [`Operator::change`](crate::Operator::change) |
-/// | replace a lost disk | [`NodeBuilder::replace_if_spare`], [`NodeBuilder::replace`] |
+/// | replace a lost disk | [`NodeBuilder::replace`] |
 /// | do these three with the same settings | [`NodeBuilder::auto_join`], [`NodeBuilder::dns`] |
 /// | run beside your own server, or on its port | [`NodeBuilder::spawn`], and the module [`embed`](crate::embed) |
 /// | split a service into many logs | [`NodeBuilder::groups`] |
@@ -103,14 +103,21 @@ impl<S: Service> NodeBuilder<S> {
         self.fast_failover()
     }
 
-    /// Refuses to start if variants or fields in the service's commands, replies or snapshots have changed places since the node last
-    /// ran. Without this call, the node only warns. bincode stores positions and not names, so such a build would give stored data
-    /// another meaning, whatever its version. The error names the parts.
+    /// Refuses to start if variants or fields in the service's commands, replies or snapshots have changed their places or their types
+    /// since the node last ran. This is the default, and undoes [`NodeBuilder::risk_misreading_data`]. bincode stores neither names nor
+    /// types, so such a build would give stored data another meaning, whatever its version. The error names the parts.
     ///
     /// Renaming, appending and rolling back pass. A node with a new data directory has nothing to compare with. The check covers all
     /// groups. [The guide](crate::guide::upgrades) says which changes it cannot see.
     pub fn refuse_changed_types(mut self) -> Self {
         self.settings.config.refuses_changed_types = true;
+        self
+    }
+
+    /// Only warns of what [`NodeBuilder::refuse_changed_types`] refuses. **Stored commands may then get other results, such as −5 in
+    /// place of 5.**
+    pub fn risk_misreading_data(mut self) -> Self {
+        self.settings.config.refuses_changed_types = false;
         self
     }
 
@@ -156,20 +163,21 @@ impl<S: Service> NodeBuilder<S> {
     /// Then the node gets its former role back, for example voter. No operator is needed. If the directory is not empty, this call has no
     /// effect, so you can leave the call in your program.
     ///
-    /// Name the other nodes with [`NodeBuilder::member`] or [`NodeBuilder::join`]. Even without this node, a majority of the voters must be
-    /// available. For example, if the cluster has three voters, the other two must run. The cluster gives up any data that was only on the
-    /// lost disk. So use this method only if the disk is lost for good.
+    /// Name the other nodes with [`NodeBuilder::member`] or [`NodeBuilder::join`]. The node first checks that the cluster can do without
+    /// the former disk: a majority of the voters must run, and at least half of the voters of each shard. If that is still not so after
+    /// about 20 s, the start fails, and changes nothing. So a volume that is merely not mounted costs no record.
     pub fn replace(mut self) -> Self {
         self.settings.config.replaces = true;
+        self.settings.config.checks_replacement = true;
         self
     }
 
-    /// Like [`NodeBuilder::replace`], but first checks that no shard needs the former disk: at least half of the voters of each
-    /// must be running on other nodes. Otherwise the start fails, and changes nothing. So a volume that is merely not mounted
-    /// costs no record.
-    pub fn replace_if_spare(mut self) -> Self {
-        self.settings.config.checks_replacement = true;
-        self.replace()
+    /// Like [`NodeBuilder::replace`], but without its check. **The cluster gives up all records that are only on the former disk.** So
+    /// call this only if that disk is lost for good, and only for one start.
+    pub fn replace_risking_loss(mut self) -> Self {
+        self.settings.config.replaces = true;
+        self.settings.config.checks_replacement = false;
+        self
     }
 
     /// Lets the node repair itself without an operator. This is the default, and undoes [`NodeBuilder::no_repair`].
@@ -369,7 +377,7 @@ impl<S: Service> NodeBuilder<S> {
     /// Opens the data directory and starts the node. The node then asks the other members whether its own data is up to date. If some
     /// members do not answer, the node continues after a few seconds. When this method returns, the node accepts connections, but it may
     /// not have a cluster yet. The node forms or joins its cluster in the background. If you propose a command before the cluster is ready,
-    /// the command waits.
+    /// the command waits. Beyond loopback, this method waits for [`init_cluster`] on an empty node that would form a new cluster.
     ///
     /// Call this within a tokio runtime with time and I/O. The node runs on this runtime until you call [`Node::shutdown`], even if you
     /// drop all handles. After the shutdown, you can start the node again from the same directory, even in the same process. If you drop

@@ -72,8 +72,13 @@ impl Host {
             let entrance = self.enter_automatically(&*transport).await?;
             listener = self.platform.listen().await?;
             entrance
+        } else if self.needs_init() && self.is_unused().await? {
+            drop(listener);
+            let is_init_requested = self.wait_for_init(&*transport).await?;
+            listener = self.platform.listen().await?;
+            self.enter_as_configured(&*transport, repair, is_init_requested).await?
         } else {
-            self.enter_as_configured(&*transport, repair).await?
+            self.enter_as_configured(&*transport, repair, false).await?
         };
         let Entrance { storage, if_empty, contacts, mut names } = entrance;
         if names.is_empty() && if_empty != IfEmpty::Form && !self.holds_groups(&storage).await {
@@ -132,15 +137,22 @@ impl Host {
         &self,
         transport: &dyn Transport,
         repair: &RepairState,
+        is_init_requested: bool,
     ) -> Result<Entrance, StartError> {
         let Discovery { is_new, was_emptied, mut contacts, cluster, names } =
             self.discover(transport, repair).await?;
-        if is_new && !was_emptied && self.config.checks_replacement {
-            self.check_former_disk_is_spare(transport).await?;
+        // A repair has made its own check.
+        let checks_replacement = self.config.replaces && self.config.checks_replacement && !was_emptied;
+        if checks_replacement && is_new {
+            self.check_former_disk_is_spare(transport, None).await?;
         }
         let cluster_key = cluster.as_ref().map_or(0, |cluster| cluster.key);
         let expected = self.expected_identity(self.origin(cluster)?);
         let storage = self.open_storage(expected, cluster_key).await?;
+        // A start that the cluster has refused leaves a directory behind, which is as empty as none.
+        if checks_replacement && !is_new && storage.first_log.state().last.is_none() {
+            self.check_former_disk_is_spare(transport, Some(storage.directory.identity().id)).await?;
+        }
 
         // A node that a repair has emptied returns like one with a new disk, whatever its settings say.
         let mut if_empty = self.config.if_empty();
@@ -149,6 +161,8 @@ impl Host {
             if !is_new {
                 contacts.extend(self.known_addresses().await);
             }
+        } else if self.needs_init() && !is_init_requested && storage.first_log.state().last.is_none() {
+            if_empty = self.without_init(transport, storage.directory.identity().id).await?;
         }
         Ok(Entrance { storage, if_empty, contacts, names })
     }
