@@ -28,8 +28,8 @@ use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use archive::{
-    Checked, Event, RestorePoint, Settings, Stretch, Stretches, Timeline, Until, find, follow, newest_time,
-    timelines,
+    Checked, Event, KeepFor, RestorePoint, Settings, Stretch, Stretches, Timeline, Until, find, follow,
+    newest_time, settle_retention, timelines,
 };
 pub use clock::rfc3339;
 pub use cluster::Cluster;

@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
+use lovebird_backup::KeepFor;
+
 use super::interval;
 
 /// The options of `export --follow`.
@@ -18,7 +20,8 @@ pub(crate) struct Follow {
     /// the log since the last copy has outgrown it.
     #[arg(long, value_name = "TIME", value_parser = interval)]
     pub(crate) base_every: Option<Duration>,
-    /// With --follow, keep restore points for at least this time, or `forever`. The default is 7d.
+    /// With --follow, keep restore points for at least this time, or `forever`. The archive remembers
+    /// the value for later runs. A new archive begins with 7d.
     #[arg(long, value_name = "TIME", value_parser = keep_for)]
     pub(crate) keep_for: Option<KeepFor>,
     /// With --follow, the folder for temporary files, with room for four snapshots. The default is the
@@ -28,12 +31,6 @@ pub(crate) struct Follow {
     /// With --follow, serve Prometheus metrics at this address, such as 127.0.0.1:9100, under /metrics.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) metrics: Option<SocketAddr>,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum KeepFor {
-    Time(Duration),
-    Ever,
 }
 
 fn keep_for(text: &str) -> Result<KeepFor, String> {

@@ -21,7 +21,7 @@ use lovebird::shards::directory::MOVES_AT_ONCE;
 use lovebird_core::format::identity::ClusterId;
 
 use crate::output::Format;
-pub(crate) use archive::{Backups, Follow, FromArchive, KeepFor};
+pub(crate) use archive::{Backups, Follow, FromArchive};
 pub(crate) use feeds::{Beginning, FeedsCommand};
 pub(crate) use groups::{GroupOption, GroupsCommand, NewName, Recreation};
 pub(crate) use jobs::{JobVersion, JobsCommand};

@@ -13,6 +13,8 @@ pub(super) const POINTS: &str = "points";
 pub(super) const PLANS: &str = "plans";
 pub(super) const SNAPSHOTS: &str = "snapshots";
 pub(super) const WALL_TIMES: &str = "wall-times";
+/// This folder lies beside the timelines.
+pub(super) const RETENTION: &str = "retention";
 /// The stream of the groups without a retention. A *stream* is a folder of pieces.
 pub(super) const ENTRIES: &str = "entries";
 /// Begins the names of all other streams.

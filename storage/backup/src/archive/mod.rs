@@ -14,6 +14,8 @@
 //! N is the number of the point that was next when the object was begun, R is random, and P counts the pieces of one folder. Each
 //! object is a sealed value (`lovebird_core::format::skip::seal`), so it has a layout and a checksum.
 //!
+//! Beside the timelines, the object `retention/N` with the highest N has the [`KeepFor`] of the whole archive.
+//!
 //! # Invariants
 //!
 //! 1. No object is ever replaced.
@@ -33,6 +35,7 @@ mod pieces;
 mod track;
 mod writer;
 mod upkeep;
+mod retention;
 mod follow;
 mod late_skips;
 mod fetch;
@@ -43,5 +46,6 @@ mod stretches;
 pub use check::Checked;
 pub use fetch::RestorePoint;
 pub use follow::{Event, Settings, follow};
+pub use retention::{KeepFor, settle_retention};
 pub use stretches::{Stretch, Stretches};
 pub use timeline::{Timeline, Until, find, newest_time, timelines};

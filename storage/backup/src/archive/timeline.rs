@@ -31,7 +31,7 @@ pub enum Until {
     Index(u64),
 }
 
-async fn shelves(place: Arc<dyn Place>) -> io::Result<Vec<Shelf>> {
+pub(super) async fn shelves(place: Arc<dyn Place>) -> io::Result<Vec<Shelf>> {
     let mut names = Shelf { place: place.clone(), name: String::new() }.list("").await?;
     if names.iter().any(|name| name == POINTS) {
         names = vec![String::new()];

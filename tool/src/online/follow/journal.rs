@@ -31,9 +31,13 @@ pub(super) struct Journal<'a> {
 }
 
 impl<'a> Journal<'a> {
-    pub(super) fn begin(place: String, output: &'a mut Output) -> Self {
-        let text = format!("Archiving to {place} until you press Ctrl-C.");
-        let json = json!({ "event": "start", "place": place });
+    pub(super) fn begin(place: String, keep: Option<Duration>, output: &'a mut Output) -> Self {
+        let kept = keep.map_or_else(|| "ever".to_owned(), render::duration);
+        let text = format!(
+            "Archiving to {place} until you press Ctrl-C. Restore points are kept for {kept}, unless you change that with --keep-for."
+        );
+        let keep_for_seconds = keep.map(|time| time.as_secs_f64());
+        let json = json!({ "event": "start", "place": place, "keep_for_seconds": keep_for_seconds });
         let mut journal = Journal { place, output, phase: Phase::Starting, warnings: BTreeMap::new() };
         journal.print(text, json);
         journal

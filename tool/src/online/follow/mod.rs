@@ -9,20 +9,19 @@ mod metrics;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use lovebird_backup::{Error, Event, Settings};
+use lovebird_backup::{Error, Event, KeepFor, Settings, settle_retention};
 use lovebird_core::ports::runtime;
 use tokio::sync::{mpsc, watch};
 
 use super::Cluster;
 use crate::archive::{Location, Scratch};
-use crate::args::{Follow, KeepFor};
+use crate::args::Follow;
 use crate::failure::Failure;
 use crate::output::Output;
 use journal::Journal;
 use metrics::Metrics;
 
 const TASK: &str = "add a restore point";
-const KEEP_FOR: KeepFor = KeepFor::Time(Duration::from_hours(7 * 24));
 
 /// The tool looks for a renewed certificate at this interval, and after each failure.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
@@ -36,6 +35,10 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let location = Location::parse(out)?;
     let place = location.open_for_writing().await?;
+    let keep =
+        settle_retention(place.clone(), options.keep_for, |text| output.warn(&Failure::File(text))).await;
+    let keep = keep.map_err(|error| cluster.backup_failure("set the retention", error))?;
+    let settings = settings(every, options, keep);
     let scratch = match (&options.scratch, location) {
         (Some(parent), _) => Scratch::new(parent)?,
         // The archive's disk may be full.
@@ -53,7 +56,7 @@ pub(super) async fn run(
         }
         metrics::serve(address, metrics.subscribe()).await?;
     }
-    let journal = Journal::begin(place.to_string(), output);
+    let journal = Journal::begin(place.to_string(), settings.keep, output);
     let source = cluster.for_backups(cluster.nodes.clone());
     let folder = scratch.folder();
     let (sender, events) = mpsc::unbounded_channel();
@@ -61,16 +64,16 @@ pub(super) async fn run(
     tokio::select! {
         biased;
         ended = observe(cluster, events, journal, metrics) => ended,
-        never = lovebird_backup::follow(&source, place, &folder, settings(every, options), send) => match never {},
+        never = lovebird_backup::follow(&source, place, &folder, settings, send) => match never {},
     }
 }
 
-fn settings(every: Option<Duration>, options: &Follow) -> Settings {
+fn settings(every: Option<Duration>, options: &Follow, keep: KeepFor) -> Settings {
     let default = Settings::default();
     Settings {
         every: every.unwrap_or(default.every),
         base_every: options.base_every.unwrap_or(default.base_every),
-        keep: match options.keep_for.unwrap_or(KEEP_FOR) {
+        keep: match keep {
             KeepFor::Time(time) => Some(time),
             KeepFor::Ever => None,
         },

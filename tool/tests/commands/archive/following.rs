@@ -1,6 +1,7 @@
 //! The tool that keeps an archive, through kills and outages.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use lovebird_core::ports::transport::backups::HOLD_TIME;
@@ -9,7 +10,7 @@ use lovebird_tests::harness::wait::within;
 use lovebird_tests::harness::{Cluster, ports, until};
 use lovebird_tests::own_process::with_own_mounts;
 
-use super::{FOLLOW, catch_up, destroy, events, follow, import, place, restore, stop};
+use super::{FOLLOW, catch_up, destroy, events, follow, import, objects, place, restore, stop};
 use crate::support::{at, files, json, run, spawn};
 
 #[test]
@@ -66,6 +67,51 @@ fn old_points_expire_and_the_others_stay_whole() {
     assert!(refused.contains(listed["backups"][0]["from"].as_str().unwrap()), "{refused}");
     restore(&mut cluster, "");
     assert_eq!(cluster.read(1, "x"), last);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_run_without_the_flag_expires_points_only_by_the_retention_that_the_archive_remembers() {
+    let cluster = Cluster::start_shared(1, &[]);
+    stop(follow(&cluster, "--keep-for 1s"));
+    let tool = follow(&cluster, "");
+    // Both runs write to the same output.
+    let before = events(&tool, &["expired"]).len();
+    until("points expire", || {
+        cluster.propose(1, "x+=1");
+        catch_up(&tool);
+        (events(&tool, &["expired"]).len() > before).then_some(())
+    });
+    stop(tool);
+}
+
+#[test]
+fn an_archive_keeps_its_last_retention_and_everything_if_that_is_unknown() {
+    const DAY: f64 = 86_400.0;
+    let cluster = Cluster::start_shared(1, &[]);
+    let folder = Path::new(&place(&cluster)).join("retention");
+    let keep = || {};
+    let forget = || fs::remove_dir_all(&folder).unwrap();
+    let damage = || objects(&folder).iter().for_each(|object| fs::write(object, "damaged").unwrap());
+    let runs: [(&str, &dyn Fn(), &str, Option<f64>); 10] = [
+        ("a new archive", &keep, "", Some(7.0 * DAY)),
+        ("its default", &keep, "", Some(7.0 * DAY)),
+        ("a longer time", &keep, "--keep-for forever", None),
+        ("that time", &keep, "", None),
+        ("a shorter time", &keep, "--keep-for 30d", Some(30.0 * DAY)),
+        ("that shorter time", &keep, "", Some(30.0 * DAY)),
+        ("a damaged record", &damage, "", None),
+        ("a new record", &keep, "--keep-for 2d", Some(2.0 * DAY)),
+        ("that record", &keep, "", Some(2.0 * DAY)),
+        ("an archive of release 0.2.4", &forget, "", None),
+    ];
+    for (case, prepare, flags, seconds) in runs {
+        prepare();
+        let tool = follow(&cluster, flags);
+        let start = events(&tool, &["start"]).pop().unwrap();
+        assert_eq!(start["keep_for_seconds"].as_f64(), seconds, "{case}");
+        stop(tool);
+    }
 }
 
 #[test]
