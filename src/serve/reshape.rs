@@ -171,7 +171,7 @@ async fn advise_on_feeds(flags: &ReshapeFlags) -> Outcome {
     let resets: Vec<String> = feeds
         .iter()
         .filter(needs_reset)
-        .map(|feed| format!("  lovebird feeds reset {} --from now", feed.name))
+        .map(|feed| format!("  lovebird feeds reset {} --from now --even-healthy", feed.name))
         .collect();
     if resets.is_empty() {
         println!("No exactly-once feed has a sink that needs a reset.");
@@ -179,7 +179,7 @@ async fn advise_on_feeds(flags: &ReshapeFlags) -> Outcome {
         println!(
             "Before the clients return, remove the new cluster's items from the sinks of these feeds, and reset them, even if \
              they are not lost. That skips the records that they have not delivered, also those of timers and sources.\n\
-             If one of them is a load that mirrors a table, reset it with `--from state`, and leave its rows to the load. \
+             If one of them is a load that mirrors a table, reset it with `--from state --even-healthy`, and leave its rows to the load. \
              For the others, run:\n{}",
             resets.join("\n")
         );

@@ -12,13 +12,13 @@ use thiserror::Error;
 pub enum Misfit {
     #[error(
         "the table {table} is gone, or lacks the columns that identify its rows. Bring it back, or reset all groups \
-         of all its feeds with --from {from} (for a view, stop its node and delete its file). To go on without the \
+         of all its feeds with --from {from} --even-healthy (for a view, stop its node and delete its file). To go on without the \
          earlier rows, run `{remedy}`"
     )]
     TableGone { table: String, from: &'static str, remedy: String },
     #[error(
         "the table {table} was created anew, and lacks the earlier rows of this group. Reset all groups of all its \
-         feeds with --from {from} (for a view, stop its node and delete its file). To go on without those \
+         feeds with --from {from} --even-healthy (for a view, stop its node and delete its file). To go on without those \
          rows, run `{remedy}`"
     )]
     TableReplaced { table: String, from: &'static str, remedy: String },

@@ -515,7 +515,7 @@ def embedded(tour: Tour) -> None:
         for request in ("GET /health", "GET /ready", "GET /status", "GET /metrics"):
             tour.ask("http1", request)
         tool(tour, "feeds", "members")
-        tool(tour, "feeds pause copy", "feeds resume copy", "feeds reset copy --from state")
+        tool(tour, "feeds pause copy", "feeds resume copy", "feeds reset copy --from state --even-healthy")
         tour.stop("node1", "relay node")
 
 

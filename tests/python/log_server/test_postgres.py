@@ -337,7 +337,7 @@ class Faults(Base):
             self.assertIn(f"lovebird feeds reset {name}", cluster.pipeline(name, "lost")["error"])
 
         cluster.tool("feeds", "reset", "customers-in", "--from", "first")
-        cluster.tool("feeds", "reset", "customers-out", "--from", "state")
+        cluster.tool("feeds", "reset", "customers-out", "--from", "state", "--even-healthy")
         cluster.tool("feeds", "reset", "clicks-out", "--from", "fork")
         self.shop.sql("DELETE FROM customers WHERE id = 1")
         self.click(200)

@@ -27,7 +27,7 @@ class Cursors(Loading):
         self.sell_and_see(2, table="staging.sales")
         self.sql(self.advice("If it is the feed of another cluster", "customers"))
         self.has(6, "staging")
-        self.cluster.tool("feeds", "reset", "sales", "--from=first")
+        self.cluster.tool("feeds", "reset", "sales", "--from=first", "--even-healthy")
         self.has(8, "staging")
         self.assertEqual(self.cursors(), before)
         self.cluster = production
@@ -49,7 +49,7 @@ class Cursors(Loading):
                 self.sell(cents)
             for feed in feeds:
                 self.error("the feed is lost", feed)
-                self.cluster.tool("feeds", "reset", feed, "--from=first")
+                self.cluster.tool("feeds", "reset", feed, "--from=first", "--even-healthy")
                 self.error("belongs to the cluster warehouse", feed)
         self.assertEqual(self.cursors(), before)
 

@@ -51,7 +51,7 @@ class TablesMadeAnew(Loading):
             self.restore(night)
             self.cluster.until("the feed stops", lambda: self.is_failing("mirror"))
             self.error(BEHIND)
-            self.cluster.tool("feeds", "reset", "mirror", "--from=state")
+            self.cluster.tool("feeds", "reset", "mirror", "--from=state", "--even-healthy")
             self.shows("mirror", "_key", "cents", expected)
 
     def is_failing(self, feed):

@@ -112,7 +112,7 @@ class Loads(Loading):
         self.sql("DROP TABLE mirror")
         self.put("a", cents=2)
         self.advice("is gone")
-        self.cluster.tool("feeds", "reset", "mirror", "--from=state")
+        self.cluster.tool("feeds", "reset", "mirror", "--from=state", "--even-healthy")
         self.shows("mirror", "_key", "coupon", expected)
 
     def test_no_shard_goes_on_in_a_table_that_another_has_created_again(self):
@@ -264,14 +264,14 @@ class Loads(Loading):
         sell(2)
         self.cluster.restore(backup).start().ready()
         self.advice("the feed is lost")
-        self.cluster.tool("feeds", "reset", "sales", "--from=first")
+        self.cluster.tool("feeds", "reset", "sales", "--from=first", "--even-healthy")
         sell(3)
         self.assertEqual(self.sql("SELECT count(DISTINCT _index) FROM sales"), "2")
 
     def test_a_state_after_a_restore_does_not_replace_the_rows_of_an_earlier_one(self):
         def load_state(cents, expected):
             self.put("a", customer="ann", cents=cents)
-            self.cluster.tool("feeds", "reset", "history", "--from=state")
+            self.cluster.tool("feeds", "reset", "history", "--from=state", "--even-healthy")
             states = "SELECT value->'cents' FROM history WHERE _time < '1970-01-02' ORDER BY 1"
             self.cluster.until(f"the states are {expected}", lambda: self.sql(states).split() == expected)
 
@@ -286,6 +286,6 @@ class Loads(Loading):
 
         # The same state still overwrites its own rows.
         self.sql("UPDATE history SET key = 'stale' WHERE value->'cents' = '2' AND _time < '1970-01-02'")
-        self.cluster.tool("feeds", "reset", "history", "--from=state")
+        self.cluster.tool("feeds", "reset", "history", "--from=state", "--even-healthy")
         stale = "SELECT count(*) FROM history WHERE key = 'stale'"
         self.cluster.until("the row is written again", lambda: self.sql(stale) == "0")

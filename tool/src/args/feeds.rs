@@ -24,19 +24,21 @@ pub(crate) enum FeedsCommand {
         #[arg(long, value_name = "N", value_parser = group_number, default_value_t = 0)]
         group: u32,
     },
-    /// Restarts a feed from a new position. Depending on that position, the destination receives some records
-    /// twice or misses some. A source can restart only from its beginning, with `--from first`, and then copies
-    /// all rows again.
+    /// Restarts a feed from a new position, in the shards in which it is lost. Depending on that position, the
+    /// destination receives some records twice or misses some. A source can restart only from its beginning, with
+    /// `--from first`, and then copies all rows again.
     Reset {
         /// The feed's name.
         feed: String,
         /// The position from which the feed restarts.
         #[arg(long, value_enum)]
         from: Beginning,
-        /// Reset the feed only for this source shard, such as 17 or orders/17. By default, all shards are
-        /// reset, including the healthy ones. Only `--from fork` leaves healthy shards alone.
+        /// Reset the feed only for this source shard, such as 17 or orders/17, even if it is not lost there.
         #[arg(long, value_name = "N", value_parser = group_number)]
         group: Option<u32>,
+        /// Reset all shards. The healthy ones then skip or repeat records, too. This has no effect with `--from fork`.
+        #[arg(long, conflicts_with = "group")]
+        even_healthy: bool,
     },
     /// Removes a feed, so that the cluster no longer keeps records for it. The feed starts again if you run
     /// `lovebird feeds reset`, or if your program declares a feed with the same name and a different source.

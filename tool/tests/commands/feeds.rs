@@ -50,7 +50,7 @@ fn an_operator_sees_a_webhook_fail_and_skips_pauses_resets_and_removes_it() {
 
     feeds("pause webhook").done();
     until_row("state", json!("paused"));
-    feeds("reset webhook --from first").done();
+    feeds("reset webhook --from first --even-healthy").done();
     assert_eq!(until_row("cursor", json!(0))["state"], "paused");
     feeds("resume webhook").done();
     until_row("cursor", json!(2));
@@ -112,4 +112,56 @@ fn a_hold_that_needs_more_open_files_is_shown_as_it_is() {
     let command = format!("feeds {}", at(&cluster, &[1]));
     assert_eq!(until("the feed is listed", || json(&command)["feeds"][0]["hold_bytes"].as_u64()), 960 << 20);
     assert!(cluster.node(1).output().contains("at most 960 MiB of log for its history and feeds"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_reset_leaves_the_shards_alone_that_are_not_lost() {
+    use lovebird_tests::services::shop::{Ledger, Shop, sales, sell};
+
+    use crate::groups::nodes::{Nodes, column};
+
+    let ledger = Ledger::new();
+    let feed = sales("shops").exactly_once("report", ledger.clone());
+    let nodes = Nodes::start_with(1, 1, move |_, builder| {
+        builder.groups("shops", 3, Shop::for_group).feed(feed.clone())
+    });
+    let shops = nodes.runtime.block_on(nodes.cluster.node(1).groups::<Shop>("shops")).unwrap();
+    let sell_in = |group, number| nodes.runtime.block_on(shops.group(group).propose(sell([number]))).unwrap();
+    let until_states = |states: Value| {
+        until("the states", || (column(&nodes.json("feeds")["feeds"], "state") == states).then_some(()));
+    };
+    let until_sink = |expected: [&[u64]; 3]| {
+        until("the sink has the sales", || ledger.numbers().values().eq(expected).then_some(()));
+    };
+    for group in 0..3 {
+        sell_in(group, 1);
+    }
+    until_sink([&[1], &[1], &[1]]);
+    for from in ["first", "now", "state"] {
+        let refusal = nodes.tool(&format!("feeds reset report --from {from}")).refused();
+        assert!(refusal.contains("report is not lost") && refusal.contains("--even-healthy"), "{refusal}");
+    }
+    assert!(nodes.tool("feeds reset reprot --from now").refused().contains("there is no feed"));
+
+    // Shard 1 has a backlog, which a reset would skip. Shard 0 is lost, because the sink has a cursor from another log.
+    ledger.refuse(|number| number == 3);
+    sell_in(1, 3);
+    {
+        let cursors = &mut ledger.stored().cursors;
+        let foreign = *cursors.last_entry().unwrap().get();
+        cursors.first_entry().unwrap().insert(foreign);
+    }
+    sell_in(0, 2);
+    until_states(json!(["lost", "failing", "running"]));
+    nodes.tool("feeds reset report --from now").done();
+    ledger.refuse(|_| false);
+    nodes.tool("feeds resume report").done();
+    sell_in(0, 4);
+    until_sink([&[1, 4], &[1, 3], &[1]]);
+
+    nodes.tool("feeds reset report --from first --group 2").done();
+    until_sink([&[1, 4], &[1, 3], &[1, 1]]);
+    nodes.tool("feeds reset report --from first --even-healthy").done();
+    until_sink([&[1, 4, 1, 2, 4], &[1, 3, 1, 3], &[1, 1, 1]]);
 }
