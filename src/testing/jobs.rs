@@ -28,7 +28,7 @@ impl<S: Service> Cluster<S> {
     /// Adds a version of a job to a cluster that runs. Restarts the nodes one after the other with the new program. All nodes must be
     /// running.
     ///
-    /// The first version of a job has begun when this returns, unless it [refuses a late start](JobVersion::refuse_late_start). A later
+    /// The first version of a job has begun when this returns, unless a stream has already deleted records. A later
     /// version waits for [`JobOperator::reprocess`](crate::jobs::JobOperator::reprocess).
     pub async fn add_job<J: StateMachine>(&mut self, version: JobVersion<J>) {
         let job = version.job_name().to_owned();

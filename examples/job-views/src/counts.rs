@@ -25,7 +25,6 @@ pub fn version(version: u32) -> JobVersion<Counts> {
         .table(changes::<Members>("members"), |change| [Input::Member(change)])
         .lateness(Duration::from_mins(5))
         .idle_after(Duration::from_mins(30))
-        .refuse_late_start()
         .output_to::<Hour>("hours")
 }
 

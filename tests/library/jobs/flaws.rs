@@ -43,8 +43,9 @@ async fn a_job_that_is_added_after_a_purge_names_what_it_has_missed() {
     cluster.client().propose(sell([9])).await.unwrap();
 
     cluster.kill(1).await;
-    let mut cluster = cluster.with_job(version(1)).with_job(version(2).allow_late_start());
+    let mut cluster = cluster.with_job(version(1)).with_job(version(2).allow_partial_input());
     cluster.restart(1).await;
+    JobOperator::new(&cluster.operator()).reprocess_kept("counts", 1).await.unwrap();
     JobOperator::new(&cluster.operator()).reprocess("counts", 2).await.unwrap();
     let statuses = statuses(&cluster).await;
     assert_says(&statuses[0], "before record 9");

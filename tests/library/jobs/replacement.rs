@@ -72,12 +72,12 @@ async fn so_it_does_on_three_nodes() {
 #[ignore = "slow"]
 async fn the_calls_of_a_new_job_decide_whether_it_goes_live_on_expired_input() {
     let cases = [
-        (new_job(1), Stage::Live, 4),
-        (new_job(1).allow_late_start(), Stage::Live, 0),
-        (new_job(1).refuse_late_start(), Stage::Waiting, 0),
+        (new_job(1), Stage::Waiting, 0),
+        (new_job(1).allow_partial_input(), Stage::Live, 0),
+        (new_job(1).allow_partial_input().refuse_late_start(), Stage::Waiting, 0),
         (new_job(1).replaces("old"), Stage::Waiting, 0),
-        (new_job(1).allow_late_start().replaces("old"), Stage::Live, 0),
-        (new_job(1).replaces("old").allow_late_start(), Stage::Live, 0),
+        (new_job(1).allow_partial_input().replaces("old"), Stage::Live, 0),
+        (new_job(1).replaces("old").allow_partial_input(), Stage::Live, 0),
     ];
     for (case, (version, stage, missed_records)) in cases.into_iter().enumerate() {
         let mut site = site_with_expired_input().await;
@@ -111,7 +111,7 @@ async fn a_job_that_refuses_expired_input_waits_until_an_operator_begins_it() {
     jobs.delete("old", 1).await.unwrap();
 
     // The choice was for one version, although the next one would lack no more.
-    site.cluster.add_job(new_job(2).refuse_late_start()).await;
+    site.cluster.add_job(new_job(2)).await;
     assert_refused(jobs.reprocess("new", 2).await, "--from-kept");
     assert_eq!(status(&site, "new", 1).await.stage, Stage::Live);
 }
@@ -163,7 +163,7 @@ async fn a_live_job_that_nothing_replaces_goes_only_by_force() {
     site.cluster.remove_job("old", 1).await;
     assert_eq!(jobs.status().await.unwrap(), []);
 
-    site.cluster.add_job(new_job(1).refuse_late_start()).await;
+    site.cluster.add_job(new_job(1)).await;
     site.cluster.feeds_delivered().await;
     assert_eq!(rows(&site.cluster, "right").await, ["home 0: 2"]);
 }

@@ -27,6 +27,7 @@ STEPS = [
     ("expect_once_keys", r"\s*\.expect_once_keys\(\)", ""),
     ("allow_feeds", r"\s*\.allow_feeds\(\)", ""),
     ("allow_jobs", r"\s*\.allow_jobs\(\)", ""),
+    ("allow_partial_input", r"\.allow_late_start\(\)", ".allow_partial_input()"),
     ("Server::compatible", r"\s*\.compatible\([^()]*\)", ""),
     (
         "subscriptions::Event",

@@ -9,9 +9,8 @@ pub(crate) enum JobsCommand {
     Reprocess {
         #[command(flatten)]
         which: JobVersion,
-        /// Start even if the sources have already deleted some records that the live version has read. The
-        /// new version reads only the remaining records. This also starts a new job that waits because its
-        /// input has partly expired.
+        /// Start even if the sources have already deleted some records. The new version reads only the
+        /// remaining records. This also starts a new job that waits because its input has partly expired.
         #[arg(long)]
         from_kept: bool,
     },

@@ -10,7 +10,7 @@ use lovebird_core::ports::runtime;
 use super::catalog::Catalog;
 use super::host::{Host, label};
 use super::metrics;
-use super::version::{Declared, LateStart};
+use super::version::Declared;
 use crate::delivery::registry::Registry;
 
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ impl Flaws {
         let Some(version) = catalog.version(&declared.id) else { return flaws };
         for (id @ (source, group), first) in &version.lanes {
             // A table begins with its rows, which stand for all its earlier records.
-            if !first.is_table && first.passed() > 0 && declared.late_start != LateStart::Allow {
+            if !first.is_table && first.passed() > 0 && !declared.allows_partial_input {
                 flaws.missed_records += first.passed();
                 flaws.example.get_or_insert_with(|| {
                     format!(

@@ -49,8 +49,8 @@ impl<'a> JobOperator<'a> {
 
     /// Begins to feed a version from the beginning of its sources, beside the live one. Does not wait for it to catch up.
     ///
-    /// It is refused if a stream no longer has all records that the live version has read. A version that
-    /// [refuses a late start](super::JobVersion::refuse_late_start) needs all records.
+    /// It is refused if a stream has deleted any record. A version that [allows partial input](super::JobVersion::allow_partial_input)
+    /// needs only those that the live version has read.
     pub async fn reprocess(self, job: &str, version: u32) -> Result<(), OperatorError> {
         self.insist(job, version, Request::Reprocess { allows_less: false }).await
     }

@@ -12,7 +12,7 @@ use super::VersionId;
 use super::catalog::Catalog;
 use super::host::{Host, label, lanes_of};
 use super::progress::{Lane, LaneId, Lanes};
-use super::version::{Declared, LateStart};
+use super::version::Declared;
 use crate::delivery::registry::Definition;
 use crate::delivery::scan::Scan;
 
@@ -40,7 +40,7 @@ pub(super) async fn reason_to_wait(
 ) -> Result<Option<String>, String> {
     let id = &declared.id;
     let is_new = !catalog.jobs.contains_key(&id.job) && host.has_groups(id);
-    if declared.late_start != LateStart::Refuse || !is_new || !is_first(host, id).await? {
+    if declared.allows_partial_input || !is_new || !is_first(host, id).await? {
         return Ok(None);
     }
     let (lanes, _) = beginnings(host, declared).await?;
@@ -53,12 +53,13 @@ pub(super) async fn refused_late_start(
     declared: &Declared,
     lanes: &Lanes,
 ) -> Result<Option<String>, String> {
-    if declared.late_start != LateStart::Refuse {
+    let refusal = shortfall(&declared.id, lanes, &Lanes::new()).filter(|_| !declared.allows_partial_input);
+    if refusal.is_none() {
         return Ok(None);
     }
     // If the catalog was created anew, groups that have begun go on where they are.
     let has_begun = host.progress(&declared.id, Read::Linearizable).await?.iter().any(|group| group.turn > 0);
-    Ok(if has_begun { None } else { shortfall(&declared.id, lanes, &Lanes::new()) })
+    Ok(refusal.filter(|_| !has_begun))
 }
 
 /// Names a stream that begins later in `lanes` than in `needed`. A stream that is not in `needed` is needed from its first record.

@@ -52,7 +52,7 @@ pub struct JobVersion<S> {
     inputs: Vec<(MakeFeed, bool)>,
     outputs: Vec<Feed>,
     hold_bytes: u64,
-    late_start: LateStart,
+    allows_partial_input: bool,
     replaced_jobs: Vec<String>,
 }
 
@@ -68,14 +68,6 @@ pub(super) struct Settings {
     pub(super) tables: Vec<Definition>,
 }
 
-/// What a version does if its streams have deleted records before it begins.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum LateStart {
-    Warn,
-    Allow,
-    Refuse,
-}
-
 /// Reads a query from a text. The future asks one group, and returns its answer as a text.
 type Ask = fn(Client<AnyJob>, &str) -> Result<BoxFuture<'static, Result<String, Refusal>>, String>;
 
@@ -89,7 +81,8 @@ pub(crate) struct Declared {
     pub(super) ask: Ask,
     pub(super) rewrite_image: Option<RewriteImage>,
     pub(super) late: Vec<LateCounter>,
-    pub(super) late_start: LateStart,
+    /// Whether it begins even if its streams have deleted records.
+    pub(super) allows_partial_input: bool,
     pub(super) replaced_jobs: Vec<String>,
     /// Why it cannot run.
     fault: Option<&'static str>,
@@ -117,7 +110,7 @@ impl<S: DiskStateMachine<Command: Keyed, Store: JobStore>> JobVersion<DiskJob<S>
 impl<S: StateMachine<Command: Keyed>> JobVersion<S> {
     /// Declares the version with this number, in `count` groups. Their name is that of the job and the number, such as `counts.v1`.
     ///
-    /// The lowest version of a new job begins by itself, with what its sources still have. A later one waits for an operator.
+    /// The lowest version of a new job begins by itself, unless a stream has already deleted records. A later one waits for an operator.
     pub fn new(
         job: impl Into<String>,
         version: u32,
@@ -141,7 +134,7 @@ impl<S: StateMachine<Command: Keyed>> JobVersion<S> {
             inputs: Vec::new(),
             outputs: Vec::new(),
             hold_bytes: HOLD_BYTES,
-            late_start: LateStart::Warn,
+            allows_partial_input: false,
             replaced_jobs: Vec::new(),
         }
     }
@@ -196,35 +189,33 @@ impl<S: StateMachine<Command: Keyed>> JobVersion<S> {
         JobVersion { hold_bytes, ..self }
     }
 
-    /// Says that this version does not need the records that its sources had deleted when it began. Otherwise its
-    /// status and its metrics count them as [missed](super::VersionStatus::missed_records). You can add this call
+    /// Lets this version begin even if its streams have already deleted records, so that its results lack them. Its
+    /// status and its metrics do not count them as [missed](super::VersionStatus::missed_records). You can add this call
     /// to a version that already runs.
     ///
     /// If you recreate the group `lovebird.jobs`, a version forgets where it began. Without this call, it then counts all deleted
     /// records as missed.
-    pub fn allow_late_start(self) -> Self {
-        JobVersion { late_start: LateStart::Allow, ..self }
+    pub fn allow_partial_input(self) -> Self {
+        JobVersion { allows_partial_input: true, ..self }
     }
 
-    /// Keeps this version from beginning if one of its streams has already deleted records. It then waits, and its
-    /// [status](super::VersionStatus::trouble) names the stream. To begin it with the remaining records, call
+    /// Keeps this version from beginning if one of its streams has already deleted records. This is the default. The version then waits,
+    /// and its [status](super::VersionStatus::trouble) names the stream. To begin it with the remaining records, call
     /// [`JobOperator::reprocess_kept`](super::JobOperator::reprocess_kept).
     ///
-    /// Without this call, the first version of a job goes live on what is left, with a warning. The call does not affect a version that
-    /// has begun. Of this call and [`JobVersion::allow_late_start`], the later one counts.
+    /// A version that has begun goes on. Of this call and [`JobVersion::allow_partial_input`], the later one counts.
     pub fn refuse_late_start(self) -> Self {
-        JobVersion { late_start: LateStart::Refuse, ..self }
+        JobVersion { allows_partial_input: false, ..self }
     }
 
     /// Says that this job takes the place of another one, usually to fill a new table with corrected results. Unlike a new version, a
     /// new job emits its output for all past input. Both jobs run until an operator deletes the other one.
     ///
-    /// While this version is live, [`JobOperator::delete`](super::JobOperator::delete) also takes the live version of `job`. This version
-    /// [refuses a late start](JobVersion::refuse_late_start), unless you [allow it](JobVersion::allow_late_start).
+    /// While this version is live, [`JobOperator::delete`](super::JobOperator::delete) also takes the live version of `job`.
     #[doc(alias("backfill", "supersedes"))]
     pub fn replaces(mut self, job: impl Into<String>) -> Self {
         self.replaced_jobs.push(job.into());
-        if self.late_start == LateStart::Warn { self.refuse_late_start() } else { self }
+        self
     }
 
     /// Appends the events to a topic, each once. Give all versions the same topic: its readers then notice no switch.
@@ -325,7 +316,7 @@ impl<S: StateMachine> JobVersion<S> {
                 ask: ask::<S>,
                 rewrite_image: self.rewrite_image,
                 late: self.late.clone(),
-                late_start: self.late_start,
+                allows_partial_input: self.allows_partial_input,
                 replaced_jobs: self.replaced_jobs.clone(),
                 fault,
             },

@@ -58,6 +58,5 @@ fn locate_on_disk() -> JobVersion<DiskJob<LocateOnDisk>> {
     JobVersion::on_disk("locate", 2, 2, || LocateOnDisk)
         .stream_by_log_time(commands::<Topic<String>>("logins"), |_time, user| Some(Input::Login(user)))
         .table(changes::<Countries>("countries"), |change| Some(Input::Country(change)))
-        .refuse_late_start()
         .output_to::<String>("located")
 }

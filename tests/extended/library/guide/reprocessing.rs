@@ -50,11 +50,9 @@ async fn count(State(app): State<App<NoService>>, Path(page): Path<String>) -> R
 fn main() -> std::process::ExitCode {
     let clicks = commands::<Topic<String>>("clicks");
     let version_1 = JobVersion::new("counts", 1, 1, Counts::default)
-        .stream_by_log_time(clicks.clone(), |_time, page| Some(page))
-        .refuse_late_start();
+        .stream_by_log_time(clicks.clone(), |_time, page| Some(page));
     let version_2 = JobVersion::new("counts", 2, 1, Counts::default)
-        .stream_by_log_time(clicks, |_time, page| Some(page.to_lowercase()))
-        .refuse_late_start();
+        .stream_by_log_time(clicks, |_time, page| Some(page.to_lowercase()));
 
     Server::new(NoService::default)
         .name("clicks-demo")

@@ -47,7 +47,6 @@ fn row((page, count): (String, u64)) -> Option<Step<String, u64>> {
 fn old_job() -> JobVersion<Counts> {
     JobVersion::new("counts", 1, 1, Counts::default)
         .stream_by_log_time(commands::<Topic<String>>("clicks"), |_time, page| Some(page))
-        .refuse_late_start()
         .output("rows", |name, events| events.link::<Totals, _>(name, "totals", row))
 }
 
