@@ -23,9 +23,12 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 /// A node that cannot read the registry at all keeps its whole logs for this time. After that, it keeps the default cap.
 const UNREAD_MAX: Duration = Duration::from_secs(600);
 
-#[derive(Default)]
+/// Whether the process's program has a feed with this name at present.
+pub(crate) type Declares = Box<dyn Fn(&str) -> bool + Send + Sync>;
+
 pub(crate) struct Board {
     copy: Mutex<Known>,
+    declares: Declares,
     pub(super) plugins: Vec<Arc<dyn Plugin>>,
     /// The log that a group of this node can hold, whatever a feed asks for.
     pub(crate) hold_bytes_max: OnceLock<u64>,
@@ -44,8 +47,20 @@ struct Known {
 }
 
 impl Board {
-    pub(crate) fn new(plugins: Vec<Arc<dyn Plugin>>) -> Board {
-        Board { plugins, ..Board::default() }
+    pub(crate) fn new(plugins: Vec<Arc<dyn Plugin>>, declares: Declares) -> Board {
+        Board {
+            copy: Mutex::default(),
+            declares,
+            plugins,
+            hold_bytes_max: OnceLock::new(),
+            reports: Mutex::default(),
+            has_reports: Notify::new(),
+            complaints: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn declares(&self, feed: &str) -> bool {
+        (self.declares)(feed)
     }
 
     pub(crate) fn registry(&self) -> Arc<Registry> {

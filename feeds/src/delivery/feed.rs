@@ -20,7 +20,7 @@ pub(crate) const HOLD_BYTES: u64 = 1 << 30;
 /// A source with a destination and a name. Pass it to `NodeBuilder::feed` on all nodes, or to `feeds::run`.
 ///
 /// The name has up to 64 ASCII letters, digits, `-`, `_` and `.`. The cursors belong to the name, so a feed with a new name is a new feed,
-/// unless you call [`Feed::formerly`].
+/// unless you call [`Feed::formerly`]. A link that looks like a renamed one does not begin.
 #[derive(Clone)]
 #[must_use = "a feed does nothing until a node or `feeds::run` has it"]
 #[doc(alias("cdc", "outbox", "connector"))]
@@ -29,6 +29,8 @@ pub struct Feed {
     pub(crate) name: String,
     /// The name that operators see, if it is another one.
     pub(crate) new_name: Option<String>,
+    /// Whether a new link begins even if it looks like a renamed one.
+    pub(crate) may_repeat: bool,
     pub(crate) definition: Definition,
     pub(crate) start: Start,
     /// Whether [`Start::First`] means the first record that the log still has.
@@ -58,6 +60,7 @@ impl Feed {
         Feed {
             name,
             new_name: None,
+            may_repeat: false,
             definition,
             start,
             begins_at_oldest: false,
@@ -83,6 +86,14 @@ impl Feed {
     #[doc(alias("rename"))]
     pub fn formerly(self, first_name: impl Into<String>) -> Feed {
         Feed { new_name: Some(self.shown_name().to_owned()), name: first_name.into(), ..self }
+    }
+
+    /// Lets a new link begin although the cluster knows another link with the same source and target, which this program lacks. If both
+    /// make the same commands, **the target gets them twice**. Without this call, the new link waits, and its status says why.
+    ///
+    /// Delete the call once the link has begun, so that it does not hide a later change of the name.
+    pub fn allow_repeated_commands(self) -> Feed {
+        Feed { may_repeat: true, ..self }
     }
 
     /// The name that operators see.

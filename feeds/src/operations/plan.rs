@@ -119,7 +119,9 @@ impl Plan {
         let sources = Sources { declared: self.sources.clone(), all, has_staging: self.has_staging };
         let plugins: Vec<Arc<dyn Plugin>> =
             vec![jobs.clone(), Arc::new(self.tasks.clone()), Arc::new(sources)];
-        (Arc::new(Board::new(plugins)), jobs)
+        let plan = self.clone();
+        let declares = Box::new(move |name: &str| plan.now().feeds.iter().any(|feed| feed.name == name));
+        (Arc::new(Board::new(plugins, declares)), jobs)
     }
 }
 

@@ -119,9 +119,9 @@ impl Diaries {
                 let mut shards =
                     self.diary(Workload::groups_without_keys(SHARDS, count, |_| S::new()), has_link);
                 if has_link {
-                    shards = shards.feed(
-                        events::<S, Row>(SHARDS).link::<S, _>("forward", SHARDS, forward).batch_records(3),
-                    );
+                    let link = events::<S, Row>(SHARDS).link::<S, _>("forward", SHARDS, forward);
+                    // The search for a link's former name would shift the timing of the saved plans.
+                    shards = shards.feed(link.batch_records(3).allow_repeated_commands());
                 }
                 first.and(self.with_readers(shards, SHARDS))
             }

@@ -64,7 +64,10 @@ impl Standard {
                     Ok(())
                 })
             }),
-            commands.link::<Ledger, _>("link", ledgers.name(), |command| Entry::all_of(command.name)),
+            // The search for a link's former name would shift the timing of the saved plans.
+            commands
+                .link::<Ledger, _>("link", ledgers.name(), |command| Entry::all_of(command.name))
+                .allow_repeated_commands(),
         ];
         let portable = add_all(setup, feeds, seed);
 

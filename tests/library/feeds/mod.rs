@@ -10,4 +10,5 @@ mod one_node;
 mod orders;
 mod readers;
 mod reasons;
+mod renamed;
 mod views;

@@ -5,6 +5,7 @@
 mod beginning;
 mod failures;
 mod origins;
+mod renamed;
 mod restored;
 mod retries;
 mod rows;
@@ -76,6 +77,9 @@ struct Pump {
 
 impl Task {
     pub(crate) async fn run(mut self) {
+        if !self.outwait_predecessor().await {
+            return;
+        }
         let Some(lane) = self.claim().await else { return self.stopped().await };
         let (source, place, isolation) =
             (SourceId::new(&self.feed.name, self.group), self.place.clone(), self.isolation.clone());

@@ -220,8 +220,9 @@ impl<S: StateMachine<Command: Keyed>> JobVersion<S> {
 
     /// Appends the events to a topic, each once. Give all versions the same topic: its readers then notice no switch.
     pub fn output_to<E: Data + Keyed>(self, topic: &str) -> Self {
+        // The name follows from the source and the target, so the link has never had another one.
         self.output(&format!("to-{topic}"), |name, events: Source<_, E>| {
-            events.link::<Topic<E>, _>(name, topic, Some)
+            events.link::<Topic<E>, _>(name, topic, Some).allow_repeated_commands()
         })
     }
 
@@ -300,8 +301,8 @@ impl<S: StateMachine> JobVersion<S> {
                 }
             }
             sources.push((feed.definition.clone(), *is_table));
-            // The job's groups know where each lane begins.
-            feeds.push(Feed { start: Start::First, hold_bytes: self.hold_bytes, ..feed });
+            // The job's groups know where each lane begins. An input cannot be renamed.
+            feeds.push(Feed { start: Start::First, may_repeat: true, hold_bytes: self.hold_bytes, ..feed });
         }
         if sources.iter().map(|(source, _)| &source.source).collect::<BTreeSet<_>>().len() < sources.len() {
             fault = Some("it reads a source twice: let one input return all commands for an item");

@@ -1,0 +1,79 @@
+//! A link under a new name does not pay twice.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lovebird::feeds::{Feed, FeedOperator, Source};
+use lovebird_tests::in_memory::{Cluster, restart_all};
+use lovebird_tests::services::shop::{Shop, numbers_in, sales, sell};
+use tokio::time::sleep;
+
+/// Long enough for each link to deliver what it will.
+const SETTLING: Duration = Duration::from_secs(5);
+
+fn link(source: Source<Shop, u64>, name: &str, target: &str) -> Feed {
+    source.link::<Shop, _>(name, target, |number| Some(sell([number])))
+}
+
+fn paying(name: &str) -> Feed {
+    link(sales("shops"), name, "bank")
+}
+
+/// The link `old` pays sale 1, and then the program becomes `next`. Sale 2 follows. Only the second of two shards has sales.
+/// Returns the payments, and the error of the link `new`.
+async fn payments(next: Vec<Feed>, removes_old: bool) -> (Vec<u64>, Option<String>) {
+    let program = Arc::new(Mutex::new(vec![paying("old")]));
+    let present = program.clone();
+    let mut cluster = Cluster::new(1, Shop::for_node)
+        .with_groups("shops", 2, Shop::for_group)
+        .with_groups("bank", 1, Shop::for_group)
+        .with_groups("other", 1, Shop::for_group)
+        .with_plan(move |_, plan| present.lock().unwrap().iter().for_each(|feed| plan.add(feed.clone())))
+        .started()
+        .await;
+    cluster.groups::<Shop>("shops").await.group(1).propose(sell([1])).await.unwrap();
+    cluster.feeds_delivered().await;
+    if removes_old {
+        FeedOperator::new(&cluster.operator()).remove("old").await.unwrap();
+    }
+    *program.lock().unwrap() = next;
+    restart_all(&mut cluster).await;
+    sleep(SETTLING).await;
+    cluster.groups::<Shop>("shops").await.group(1).propose(sell([2])).await.unwrap();
+    sleep(SETTLING).await;
+
+    let mut paid = numbers_in(&cluster.groups::<Shop>("bank").await).await.remove(&0).unwrap();
+    paid.sort_unstable();
+    let feeds = FeedOperator::new(&cluster.operator()).status().await.unwrap();
+    (paid, feeds.into_iter().find(|feed| feed.name == "new").unwrap().error)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renamed_link_waits_and_names_the_way_on() {
+    let (paid, error) = payments(vec![paying("new")], false).await;
+    assert_eq!(paid, [1]);
+    assert!(error.as_ref().is_some_and(|error| error.contains(r#"`.formerly("old")`"#)), "{error:?}");
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn a_new_link_waits_only_if_it_could_repeat_one_that_the_program_has_dropped() {
+    let from_now = || link(sales("shops").starting_now(), "new", "bank");
+    let of_group = |group| link(sales("shops").only_group(group), "new", "bank");
+    // The next program, whether the old link is removed, the payments, and whether the new link waits.
+    let cases: [(_, _, &[u64], _); 9] = [
+        (vec![paying("new")], true, &[1], true),
+        (vec![of_group(1)], false, &[1], true),
+        (vec![from_now()], false, &[1], true),
+        (vec![from_now()], true, &[1, 2], false),
+        (vec![paying("new").formerly("old")], false, &[1, 2], false),
+        (vec![paying("new").allow_repeated_commands()], false, &[1, 1, 2], false),
+        (vec![paying("old"), paying("new")], false, &[1, 1, 2, 2], false),
+        (vec![link(sales("shops"), "new", "other")], false, &[1], false),
+        (vec![link(sales("other"), "new", "bank")], false, &[1], false),
+    ];
+    for (case, (next, removes_old, expected, waits)) in cases.into_iter().enumerate() {
+        let (paid, error) = payments(next, removes_old).await;
+        assert_eq!((&paid[..], error.is_some()), (expected, waits), "case {case}: {error:?}");
+    }
+}
