@@ -96,6 +96,13 @@ impl OldCluster {
         })
     }
 
+    pub(super) async fn is_trial(&self) -> Result<bool, String> {
+        if !self.status.cluster.id.began_as_trial() {
+            return Ok(false);
+        }
+        self.operator.is_trial().await.map_err(|error| format!("cannot ask the cluster: {error}"))
+    }
+
     /// The stage of the first group.
     pub(super) fn stage(&self) -> Stage {
         self.order.stage

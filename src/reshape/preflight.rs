@@ -16,7 +16,7 @@ impl Run {
     /// Finds all that cannot work, while the old cluster serves.
     pub(super) async fn check(&self) -> Result<(Arc<Plan>, Import), String> {
         self.show("Step 1 of 5: checking this program against the cluster, which keeps serving.");
-        let import = self.import()?;
+        let import = self.import(self.old.is_trial().await?)?;
         check_import(&*self.settings.disk, &self.settings.config.data_dir, &import)
             .map_err(|error| error.to_string())?;
         check_writable(&*self.settings.disk, &self.settings.config.data_dir)?;
@@ -46,8 +46,8 @@ impl Run {
         need.check(&*self.settings.disk, &self.settings.config.data_dir).map(|()| (plan, import))
     }
 
-    /// Describes the first node of the new cluster.
-    fn import(&self) -> Result<Import, String> {
+    /// Describes the first node of the new cluster. A trial stays one.
+    fn import(&self, is_trial: bool) -> Result<Import, String> {
         let (config, status) = (&self.settings.config, &self.old.status);
         if config.data_dir.as_os_str().is_empty() {
             return Err("the new cluster has no data directory: set one".to_owned());
@@ -59,7 +59,7 @@ impl Run {
             status.members.iter().find(|member| member.id == node).map(|member| &member.address);
         let address = config.members.get(&node).or(old_address).unwrap_or(&config.listen).clone();
         Ok(Import {
-            cluster: ClusterId(runtime::random_u64()),
+            cluster: ClusterId::draw(runtime::random_u64(), is_trial),
             cluster_name: status.cluster.name.clone(),
             node,
             incarnation: runtime::random_u64(),

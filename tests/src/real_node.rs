@@ -106,8 +106,17 @@ impl<S: Service> RealNode<S> {
 
     /// Replaces the data of the stopped node with a new cluster that has these snapshots, one for each group.
     pub fn import(&self, snapshots: &[PathBuf]) {
+        self.import_with_id(snapshots, ClusterId::draw(random_u64(), false));
+    }
+
+    /// Like [`RealNode::import`]. The new cluster is a trial.
+    pub fn import_as_trial(&self, snapshots: &[PathBuf]) {
+        self.import_with_id(snapshots, ClusterId::draw(random_u64(), true));
+    }
+
+    fn import_with_id(&self, snapshots: &[PathBuf], cluster: ClusterId) {
         self.lose_data();
-        let new = new_cluster(self.name, self.id, self.address(), S::MODEL);
+        let new = Import { cluster, ..new_cluster(self.name, self.id, self.address(), S::MODEL) };
         import_groups(&ReadOnlyDisk, snapshots, Arc::new(RealDisk), &self.data(), &new).unwrap();
     }
 }

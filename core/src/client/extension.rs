@@ -58,6 +58,11 @@ impl<S: Service> Client<S> {
             .unwrap_or(false)
     }
 
+    /// Makes the call [`calls::is_trial`]. The error is a sentence.
+    pub async fn is_trial(&self) -> Result<bool, String> {
+        self.core.nodes().first_answer(|node| async move { calls::is_trial(&*node, 0).await }).await
+    }
+
     /// Makes the call [`calls::link_cursor`]. The error is a sentence.
     pub async fn link_cursor(&self, link: LinkId) -> Result<LinkCursor, String> {
         let group = self.core.nodes().group;

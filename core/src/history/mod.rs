@@ -63,6 +63,7 @@ use crate::format::fork::ForkRecord;
 use crate::format::identity::{ClusterId, GroupId};
 use crate::format::skip::RecordId;
 use crate::peers::preference::Preference;
+use crate::peers::trial::Trial;
 use crate::peers::zones::Zones;
 use crate::ports::budget::Account;
 use crate::ports::extension::Extension;
@@ -119,6 +120,7 @@ pub(crate) struct NodeHistory {
     /// `None` unless the node prefers a zone for the leaders.
     pub(crate) preference: Option<Arc<Preference>>,
     pub(crate) fork: Option<ForkRecord>,
+    pub(crate) trial: Trial,
 }
 
 /// The history of one replica.

@@ -46,13 +46,15 @@ pub(crate) enum Trouble {
     NoSnapshot,
     WrongClock,
     CertificateEnds,
+    /// The cluster is a restored one that nobody has declared the real one.
+    Trial,
     /// It matters to operators, but nothing else follows from it.
     Other,
 }
 
 impl Trouble {
     /// One trouble of each kind.
-    pub(crate) const KINDS: [Trouble; 22] = [
+    pub(crate) const KINDS: [Trouble; 23] = [
         Trouble::Stopped,
         Trouble::Retired,
         Trouble::Reshape,
@@ -74,6 +76,7 @@ impl Trouble {
         Trouble::NoSnapshot,
         Trouble::WrongClock,
         Trouble::CertificateEnds,
+        Trouble::Trial,
         Trouble::Other,
     ];
 
@@ -101,6 +104,7 @@ impl Trouble {
             Trouble::NoSnapshot => "no_snapshot",
             Trouble::WrongClock => "wrong_clock",
             Trouble::CertificateEnds => "certificate_expires",
+            Trouble::Trial => "trial",
             Trouble::Other => "other",
         }
     }

@@ -229,6 +229,11 @@ impl NodeAccess {
         self.inner().handler.instance.troubles_of_node().kinds()
     }
 
+    /// Whether the cluster is a [trial](crate::format::fork), as far as this node knows. Once this is `false`, it stays so.
+    pub fn is_trial(&self) -> bool {
+        self.inner().handler.instance.history.node.trial.is_on()
+    }
+
     /// Whether a reshape has moved the service out of the first group.
     pub fn is_vacated(&self) -> bool {
         self.inner().handler.instance.replica.drain().is_vacated

@@ -38,6 +38,7 @@ use crate::members::replace_lost_disk::replace_lost_disk;
 use crate::monitoring::{NodeState, metrics};
 use crate::peers::metadata::NodeMetadata;
 use crate::peers::preference::Preference;
+use crate::peers::trial::Trial;
 use crate::peers::zones::Zones;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
@@ -286,6 +287,7 @@ async fn open(service: Erased, parts: Parts, config: Arc<Config>) -> Result<Unty
         zones: Zones::new(config.zone.clone()),
         preference: preference.clone(),
         fork,
+        trial: Trial::load(identity.cluster, metadata.clone()).await,
     });
     let kind = GroupKind::First { if_empty, transport: transport.clone(), members, contacts };
     let foundation = Foundation {
@@ -359,6 +361,9 @@ async fn open(service: Erased, parts: Parts, config: Arc<Config>) -> Result<Unty
             preference,
             config.election,
         )));
+    }
+    if let Some(task) = super::trial::watch(node.first.clone()) {
+        node.life.tasks.add(task);
     }
     node.watch_room();
     node.watch_history(metadata, &config);

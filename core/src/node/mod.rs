@@ -29,6 +29,7 @@ mod permissions;
 mod local_state;
 mod leader;
 mod leader_zone;
+mod trial;
 #[doc(hidden)]
 pub mod access;
 

@@ -119,6 +119,21 @@ impl NodeMetadata {
         }
     }
 
+    pub(crate) async fn is_declared_real(&self) -> bool {
+        let store = self.store.clone();
+        runtime::blocking(move || store.is_declared_real()).await
+    }
+
+    /// Returns once the declaration is durable.
+    pub(crate) async fn declare_real(self: &Arc<Self>) -> io::Result<()> {
+        let this = self.clone();
+        runtime::blocking(move || {
+            let is_open = lock(&this.is_open);
+            if *is_open { this.store.declare_real() } else { Err(io::Error::other("the node has ended")) }
+        })
+        .await
+    }
+
     /// Waits for a change in progress, and refuses all later changes. This is necessary because another node may soon use the directory.
     pub(crate) fn close(&self) {
         *lock(&self.is_open) = false;

@@ -19,6 +19,7 @@
 pub(crate) mod cluster;
 pub(crate) mod liveness;
 pub(crate) mod metadata;
+pub(crate) mod trial;
 pub(crate) mod pace;
 pub(crate) mod pipeline;
 pub(crate) mod preference;

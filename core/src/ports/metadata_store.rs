@@ -140,6 +140,19 @@ pub trait MetadataStore: Send + Sync + 'static {
     /// Like [`MetadataStore::save`], for the registered subscribers.
     fn save_registrations(&self, registrations: &Registrations) -> io::Result<()>;
 
+    /// Whether [`MetadataStore::declare_real`] has been called. `false` if the store cannot tell.
+    fn is_declared_real(&self) -> bool {
+        false
+    }
+
+    /// Stores durably that the cluster is no [trial](crate::format::fork) any more.
+    ///
+    /// # Errors
+    /// Returns an error if that is possibly not durable.
+    fn declare_real(&self) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// The files about skipped records. A node without them cannot park a replica.
     #[doc(hidden)]
     fn skip_files(&self) -> Option<Box<dyn SkipFiles>> {

@@ -1,4 +1,4 @@
-//! Runs a task on the node that leads a group, once for each term.
+//! Runs a task on the node that leads a group, once for each term. A trial runs none, because a task may reach other systems.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ impl LeaderTask {
             let groups = place.ids(&self.name).unwrap_or_default();
             running.resize_with(groups.len(), || None);
             for ((shard, group), running) in (0..).zip(groups).zip(&mut running) {
-                follow(running, node.term_as_leader(group), |term| {
+                follow(running, node.term_as_leader(group).filter(|_| !node.is_trial()), |term| {
                     lead(node.clone(), group, shard, term, self.work.clone()).boxed()
                 });
             }
@@ -96,7 +96,7 @@ async fn lead(node: NodeAccess, group: GroupId, shard: u32, term: u64, work: Lea
 pub(crate) async fn supervise(node: NodeAccess, work: Work) {
     let mut running = None;
     loop {
-        follow(&mut running, node.leading_term(), |term| {
+        follow(&mut running, node.leading_term().filter(|_| !node.is_trial()), |term| {
             let work = work.clone();
             async move { while panics("on_one_node", &|| work(term)).await {} }.boxed()
         });

@@ -120,6 +120,16 @@ impl Place {
         Ok(self.groups(FEEDS_NAME).await.map_err(advice)?.client(0)?.without_session())
     }
 
+    /// Whether the cluster is a trial, or may be one. A process that is no node asks the cluster in which its pumps have made their claims.
+    pub(crate) async fn may_be_trial(&self) -> bool {
+        if let Some(node) = self.node() {
+            return node.is_trial();
+        }
+        let Ok(Groups::Named(registry)) = self.groups(FEEDS_NAME).await else { return true };
+        registry.cluster_id().await.is_none_or(|id| id.began_as_trial())
+            && registry.group(0).is_trial().await.unwrap_or(true)
+    }
+
     /// The next records that a backup has carried for a lane, if any.
     pub(crate) async fn carried(&self, next: NextCarried) -> Result<Option<Piece>, String> {
         let answered = self.registry().await?.query(Query::Carried(next), Read::Linearizable).await;

@@ -6,6 +6,8 @@
 //! replaces 6d1a4e1c5b3f0a77
 //! checksum 5a1b0c2d
 //! ```
+//!
+//! The empty file `snapshots/real` says that an operator has ended the cluster's [trial](lovebird_core::format::fork).
 
 use std::io;
 use std::path::Path;
@@ -18,6 +20,7 @@ use super::{RETIRED, SNAPSHOTS, text_file};
 use crate::disk::Disk;
 
 const FORK: &str = "fork";
+const REAL: &str = "real";
 
 /// The old cluster whose nodes must retire when they meet the cluster that an import or a rescue makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +79,20 @@ pub fn note(disk: &dyn Disk, data: &Path, replaces: &[ClusterId]) -> io::Result<
     let folder = data.join(SNAPSHOTS);
     disk.create_dir(&folder)?;
     text_file::replace(disk, &folder, FORK, &text_file::seal(lines))
+}
+
+/// Whether the node of `data` knows that its cluster is no trial any more. `false` if the disk cannot tell.
+pub fn is_declared_real(disk: &dyn Disk, data: &Path) -> bool {
+    disk.exists(&data.join(SNAPSHOTS).join(REAL)).unwrap_or(false)
+}
+
+pub(super) fn declare_real(disk: &dyn Disk, data: &Path) -> io::Result<()> {
+    let folder = data.join(SNAPSHOTS);
+    disk.create_dir(&folder)?;
+    if !disk.exists(&folder.join(REAL))? {
+        disk.create(&folder.join(REAL))?;
+    }
+    disk.sync_dir(&folder)
 }
 
 /// Keeps each node from starting on `data`, because another cluster has replaced this one. Deletes nothing.

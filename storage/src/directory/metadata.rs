@@ -119,6 +119,14 @@ impl MetadataStore for MetadataFile {
     fn save_registrations(&self, registrations: &Registrations) -> io::Result<()> {
         subscribers::write(&*self.disk, &self.dir, registrations)
     }
+
+    fn is_declared_real(&self) -> bool {
+        super::fork::is_declared_real(&*self.disk, &self.dir)
+    }
+
+    fn declare_real(&self) -> io::Result<()> {
+        super::fork::declare_real(&*self.disk, &self.dir)
+    }
 }
 
 fn encode(metadata: &Metadata) -> String {

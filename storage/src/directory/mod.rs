@@ -16,6 +16,7 @@
 //! | `snapshots/` | the snapshots ([`crate::snapshot`]) |
 //! | `snapshots/types` | the names and positions in the services' types; see `types.rs`. May be missing |
 //! | `snapshots/fork` | says that a restore, a rescue or a reshape has made the cluster; see `fork.rs`. May be missing |
+//! | `snapshots/real` | an empty file: the cluster is no trial any more; see `fork.rs` |
 //! | `stores/` | the states on disk; see `stores.rs`. Missing if all states are in memory |
 //! | `stores/tmp/` | temporary folders; see `volume.rs`. Each start removes them |
 //!

@@ -216,7 +216,7 @@ class Cluster(ExitStack):
         shutil.rmtree(self.data(1))
         self.nodes = [1]
         own = [f"--data={self.data(1)}", "--id=1", f"--address={self.raft[1]}"]
-        own += [f"--cluster={name or self.program.name}"]
+        own += [f"--cluster={name or self.program.name}", "--retire-old"]
         self.tool_once("import", *source, *own, nodes=[], program=program)
         return self
 

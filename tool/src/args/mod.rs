@@ -170,7 +170,8 @@ pub(crate) enum Offline {
     /// Lists the backups and the restore points in a folder or in S3. With --check, the command verifies them.
     Backups(Backups),
     /// Creates the data directory for a new one-node cluster from a backup or an archive that `export` has
-    /// written.
+    /// written. Without --retire-old, the cluster is a trial, which keeps away from other systems until you run
+    /// `lovebird declare-real`.
     Import {
         /// The backup file, the backup folder, or the archive: a folder or s3://BUCKET/PREFIX.
         #[arg(value_name = "PLACE")]
@@ -395,6 +396,9 @@ pub(crate) enum Online {
     /// Lets a cluster with nearly full disks accept commands for ten minutes, so that you can delete data.
     /// Stop your other writers first.
     UseReserve,
+    /// Ends a trial restore for good. The cluster then sends to other systems, reads its sources and runs its
+    /// leader's tasks. Stop the cluster that it replaces first.
+    DeclareReal,
     /// Takes a snapshot now, on the first node that answers.
     Snapshot(GroupOption),
     /// Writes the state of one Raft group to FILE, and verifies that file. With --out, the command backs up

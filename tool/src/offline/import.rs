@@ -53,15 +53,15 @@ pub(super) fn run(
         ServiceModel::StateMachine => Model::StateMachine,
         ServiceModel::PrimaryBackup => Model::PrimaryBackup,
     };
+    let retire = retirement::asked_for(&succession);
     let options = Import {
-        cluster: ClusterId(random_u64()),
+        cluster: ClusterId::draw(random_u64(), retire == Retire::Nobody),
         cluster_name: cluster,
         node: id,
         incarnation: random_u64(),
         address,
         model,
     };
-    let retire = retirement::asked_for(&succession);
     block_on(async {
         let Some(point) = download::find(source, archive.until).await? else {
             let imported = import(&files(source, missing)?, data, &options, retire)?;
@@ -224,6 +224,7 @@ fn done(imported: &ImportReport, file: &Path, data: &Path, address: &str) -> Ans
             "check": check,
         }),
     };
+    retirement::report_trial(identity.cluster, &mut answer);
     if !groups.is_empty() {
         answer.json["groups"] = (groups.len() + 1).into();
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use lovebird_core::format::identity::ClusterId;
 use lovebird_core::ports::medium::ADVICE;
 use lovebird_core::ports::runtime::random_u64;
+use lovebird_storage::fork::{self, Retire};
 use lovebird_storage::rescue::{
     CompareError, Comparison, Join, RescueReport, Standing, Survey, compare, rescue_and_retire, survey,
 };
@@ -51,10 +52,20 @@ pub(super) fn run(
     };
     assessment.join.iter().try_for_each(|(join, _)| check_holes(join))?;
     check_confirmed(&assessment.name, confirm)?;
-    let (disk, cluster) = (Arc::new(RealDisk), ClusterId(random_u64()));
+    let disk = Arc::new(RealDisk);
     let retire = retirement::asked_for(succession);
+    // A trial stays one, unless it takes the place of another cluster.
+    let joined = assessment.join.iter().map(|(join, _)| join.identity());
+    let stays_trial = retire == Retire::Nobody
+        && joined
+            .chain(surveys.iter().map(|survey| &survey.identity))
+            .any(|old| old.cluster.began_as_trial())
+        && !directories.iter().any(|directory| fork::is_declared_real(&ReadOnlyDisk, directory));
+    let cluster = ClusterId::draw(random_u64(), stays_trial);
     let finish = |report: RescueReport, directory: &std::path::Path| {
-        Ok(retirement::report(retire, report.old_cluster, done(&report, directory)))
+        let mut answer = done(&report, directory);
+        retirement::report_trial(report.identity.cluster, &mut answer);
+        Ok(retirement::report(retire, report.old_cluster, answer))
     };
     let Some((_, order)) = assessment.join else {
         let report = rescue_and_retire(disk, &assessment.chosen, cluster, retire).map_err(failed)?;

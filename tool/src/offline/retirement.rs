@@ -34,6 +34,18 @@ pub(super) fn report(retire: Retire, parent: ClusterId, mut answer: Answer) -> A
     answer
 }
 
+/// Says in the answer whether the new cluster is a trial.
+pub(super) fn report_trial(cluster: ClusterId, answer: &mut Answer) {
+    answer.json["trial"] = cluster.began_as_trial().into();
+    if cluster.began_as_trial() {
+        answer.text.insert_str(
+            0,
+            "This cluster is a trial. It sends nothing to other systems, reads no source and runs no leader's task, until you \
+             run `lovebird declare-real`.\n",
+        );
+    }
+}
+
 pub(super) fn undo(data: &Path) -> Result<Answer, Failure> {
     const TASK: &str = "end the retirement";
     DataDirectory::read_identity(&RealDisk, data).map_err(|error| offline(TASK, error))?;

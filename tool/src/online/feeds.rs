@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use lovebird::feeds::{FIRST, FeedOperator, FeedStatus, GroupProgress, Kind, Mode, Start};
 use lovebird::operations::OperatorError;
@@ -94,6 +94,12 @@ impl Row {
             failing_record: group.failing_record,
             last_error: feed.error.clone().or(group.last_error),
             skipped: skipped.collect(),
+        }
+    }
+
+    fn hold_for_trial(&mut self) {
+        if self.state == "running" && !matches!(self.kind, "link" | "view") {
+            self.state = "waiting";
         }
     }
 
@@ -192,13 +198,24 @@ fn merge(feeds: &mut Vec<FeedStatus>, others: Vec<FeedStatus>) {
 pub(super) async fn list(cluster: &Cluster) -> Result<Answer, Failure> {
     let feeds = FeedOperator::new(&cluster.operator).status().await;
     let mut feeds = feeds.map_err(|error| cluster.failure("list the feeds", error, "status"))?;
-    merge(&mut feeds, of_each_member(cluster).await);
-    let rows = rows(&feeds);
+    let (others, is_trial) = join(of_each_member(cluster), cluster.operator.is_trial()).await;
+    merge(&mut feeds, others);
+    let mut rows = rows(&feeds);
+    let is_trial = is_trial.unwrap_or(false);
+    if is_trial {
+        rows.iter_mut().for_each(Row::hold_for_trial);
+    }
     let mut lines = vec![match rows.is_empty() {
         true => "The cluster has no feeds.".to_owned(),
         false => render::table(&HEADING, &rows.iter().map(Row::cells).collect::<Vec<_>>()),
     }];
     lines.extend(rows.iter().flat_map(|row| row.notes(cluster)));
+    if is_trial {
+        let command = cluster.command_line("declare-real");
+        lines.push(format!(
+            "! The cluster is a trial, so only its links and views run. If it is the real one: {command}"
+        ));
+    }
     Ok(Answer { text: lines.join("\n"), json: json!({ "feeds": rows }) })
 }
 

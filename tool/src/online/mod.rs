@@ -19,6 +19,7 @@ mod keys;
 mod audit;
 mod repair;
 mod skip;
+mod trial;
 mod live;
 
 use std::cell::RefCell;
@@ -240,6 +241,7 @@ async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Re
         Online::Repair(arguments) => repair::run(cluster, arguments).await,
         Online::CorrectTime => repair::correct_time(cluster).await,
         Online::UseReserve => repair::use_reserve(cluster).await,
+        Online::DeclareReal => trial::declare_real(cluster).await,
         Online::Members(_) => members::run(cluster).await,
         Online::Groups { change: Some(change), .. } => change_groups(cluster, change, output).await,
         Online::Groups { selection, all, .. } => groups::list(cluster, selection.as_deref(), all).await,

@@ -34,4 +34,5 @@ mod scheduler_example;
 mod skip;
 mod serve;
 mod topics;
+mod trials;
 mod zones;

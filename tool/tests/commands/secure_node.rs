@@ -46,6 +46,6 @@ impl<S: Service + Default> SecureNode<S> {
         self.machine.lose_data();
         let data = self.machine.data();
         let identity = format!("--cluster test --id 1 --address {}", self.machine.address());
-        run(&format!("import {} --data {} {identity}", backup.display(), data.display()))
+        run(&format!("import {} --data {} {identity} --retire-old", backup.display(), data.display()))
     }
 }

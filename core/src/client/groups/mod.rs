@@ -98,6 +98,12 @@ impl<S: Service> GroupClient<S> {
         self.clients.bind_to_cluster();
     }
 
+    /// The cluster that this client uses. `None` before its first call, and for the client of a node.
+    #[doc(hidden)]
+    pub async fn cluster_id(&self) -> Option<crate::format::identity::ClusterId> {
+        self.clients.cluster_id().await
+    }
+
     /// Looks up `name` in the directory of the cluster at `addresses`. The client finds the other nodes by itself, and follows the groups
     /// when they move. `lovebird::shards::connect_groups` calls this for you.
     ///

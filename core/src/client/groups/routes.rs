@@ -126,6 +126,10 @@ impl NameClients {
         self.routes.is_bound.store(true, Ordering::Relaxed);
     }
 
+    pub(super) async fn cluster_id(&self) -> Option<ClusterId> {
+        self.routes.checked.lock().await.map(|(id, _)| id)
+    }
+
     /// Fails once this client has learned that the name is deleted.
     pub(crate) fn check_exists(&self) -> Result<(), GroupsError> {
         check_not_deleted(&self.directory(), &self.name)

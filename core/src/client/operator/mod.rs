@@ -20,6 +20,7 @@ mod history;
 mod keys;
 mod repairs;
 mod skips;
+mod trial;
 mod zones;
 mod drain;
 mod extension;

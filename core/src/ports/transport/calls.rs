@@ -294,6 +294,15 @@ macro_rules! table_of_calls {
                 /// Where the node's cluster comes from. A node of another cluster may ask, too.
                 ancestry(first: GroupId) -> Reply<Ancestry>,
                     Status, REPEATABLE, "ancestry";
+                /// Whether the node takes its cluster for a trial. Like the next two rows, this is only for a cluster that began as one.
+                is_trial(first: GroupId) -> Reply<bool>,
+                    Status, REPEATABLE, "is trial";
+                /// Ends the trial on a majority of the members.
+                declare_real(first: GroupId) -> Reply<Result<(), Refusal>>,
+                    ChangeMembers, REPEATABLE, "declare real";
+                /// Tells a member whether the sender knows that the trial has ended. Returns whether the member knows that then.
+                exchange_declaration(route: Route, is_real: bool) -> Reply<bool>,
+                    Replicate, REPEATABLE, "exchange declaration";
                 /// The version of the service, after all commands that were acknowledged before the call.
                 version_in_force(group: GroupId) -> Reply<u32>,
                     Propose, REPEATABLE, "version in force";

@@ -27,8 +27,9 @@ use crate::delivery::isolation::Isolation;
 use crate::delivery::outlets::{Failure, Input, Pipe, Surroundings};
 use crate::delivery::place::{AnyClient, Place};
 use crate::delivery::registry::{Checkpoint, Claim, Command, Lane};
+use crate::delivery::runner::POLL_INTERVAL;
 use crate::delivery::scan::{Scan, passed};
-use crate::{Feed, SourceId, Start};
+use crate::{Feed, Kind, SourceId, Start};
 use failures::{InFlight, Recovery};
 use retries::{PAUSE_MAX, PAUSE_MIN, Retries};
 
@@ -81,6 +82,9 @@ impl Task {
             return;
         }
         let Some(lane) = self.claim().await else { return self.stopped().await };
+        if !self.outwait_trial().await {
+            return;
+        }
         let (source, place, isolation) =
             (SourceId::new(&self.feed.name, self.group), self.place.clone(), self.isolation.clone());
         let pipe = self.feed.outlet.clone().open(Surroundings {
@@ -172,6 +176,27 @@ impl Task {
             self.unless_stopped(runtime::sleep(pause)).await?;
             pause = (pause * 2).min(PAUSE_MAX / 10);
         }
+    }
+
+    /// Keeps a feed away from other systems while the cluster is a trial. Returns `false` if the pump is stopped.
+    async fn outwait_trial(&mut self) -> bool {
+        if matches!(self.feed.definition.kind, Kind::Link(_) | Kind::View) {
+            return true;
+        }
+        let place = self.place.clone();
+        while place.may_be_trial().await {
+            if place.node().is_none() {
+                lovebird_core::throttled!(
+                    warn,
+                    "the feed {} waits until `lovebird declare-real` ends the trial of its cluster",
+                    self.feed.name
+                );
+            }
+            if self.unless_stopped(runtime::sleep(POLL_INTERVAL)).await.is_none() {
+                return false;
+            }
+        }
+        true
     }
 
     async fn stopped(&mut self) {

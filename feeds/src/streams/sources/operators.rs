@@ -36,7 +36,7 @@ pub(crate) async fn list(place: &Place, own: &[SourceFeed], is_fresh: bool) -> V
         // Without a majority, old figures are better than none.
         Err(error) => (entries(place, Read::Stale).await.unwrap_or_default(), Some(error)),
     };
-    if is_fresh && error.is_none() {
+    if is_fresh && error.is_none() && !place.may_be_trial().await {
         measure_retained(own, &known).await;
     }
     for source in own {

@@ -82,7 +82,7 @@ pub(super) async fn measure_at_intervals(source: &SourceFeed, node: &NodeAccess,
     let Some(meter) = &source.meter else { return };
     loop {
         runtime::sleep(MEASURE_INTERVAL).await;
-        if node.leading_term().is_none() {
+        if node.leading_term().is_none() || node.is_trial() {
             continue;
         }
         let mut entries = staging::ask(place, Query::Summaries, Read::Stale).await.unwrap_or_default();

@@ -8,3 +8,4 @@ pub mod servers;
 mod sinks;
 mod soak;
 mod transfers;
+mod trials;
