@@ -28,6 +28,7 @@ STEPS = [
     ("allow_feeds", r"\s*\.allow_feeds\(\)", ""),
     ("allow_jobs", r"\s*\.allow_jobs\(\)", ""),
     ("replace_if_spare", r"\.replace_if_spare\(\)", ".replace()"),
+    ("allow_partial_input", r"\.allow_late_start\(\)", ".allow_partial_input()"),
     ("Server::compatible", r"\s*\.compatible\([^()]*\)", ""),
     (
         "subscriptions::Event",

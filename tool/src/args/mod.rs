@@ -21,7 +21,7 @@ use lovebird::shards::directory::MOVES_AT_ONCE;
 use lovebird_core::format::identity::ClusterId;
 
 use crate::output::Format;
-pub(crate) use archive::{Backups, Follow, FromArchive, KeepFor};
+pub(crate) use archive::{Backups, Follow, FromArchive};
 pub(crate) use feeds::{Beginning, FeedsCommand};
 pub(crate) use groups::{GroupOption, GroupsCommand, NewName, Recreation};
 pub(crate) use jobs::{JobVersion, JobsCommand};
@@ -177,7 +177,8 @@ pub(crate) enum Offline {
     /// Lists the backups and the restore points in a folder or in S3. With --check, the command verifies them.
     Backups(Backups),
     /// Creates the data directory for a new one-node cluster from a backup or an archive that `export` has
-    /// written.
+    /// written. Without --retire-old, the cluster is a trial, which keeps away from other systems until you run
+    /// `lovebird declare-real`.
     Import {
         /// The backup file, the backup folder, or the archive: a folder or s3://BUCKET/PREFIX.
         #[arg(value_name = "PLACE")]
@@ -402,6 +403,9 @@ pub(crate) enum Online {
     /// Lets a cluster with nearly full disks accept commands for ten minutes, so that you can delete data.
     /// Stop your other writers first.
     UseReserve,
+    /// Ends a trial restore for good. The cluster then sends to other systems, reads its sources and runs its
+    /// leader's tasks. Stop the cluster that it replaces first.
+    DeclareReal,
     /// Takes a snapshot now, on the first node that answers.
     Snapshot(GroupOption),
     /// Writes the state of one Raft group to FILE, and verifies that file. With --out, the command backs up

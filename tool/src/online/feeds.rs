@@ -2,8 +2,10 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use lovebird::feeds::{FIRST, FeedOperator, FeedStatus, GroupProgress, Kind, Mode, Start};
+use lovebird::operations::OperatorError;
 use lovebird_core::ports::runtime;
 use serde::Serialize;
 use serde_json::json;
@@ -22,6 +24,9 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 /// `remove` looks so often whether a source has released its outside system.
 const RELEASE_LOOKS: u32 = 50;
 const RELEASE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A reset of one shard can take a second.
+const RESETS_AT_ONCE: usize = 32;
 
 /// One feed in one group. A feed without groups has one row, too.
 #[derive(Serialize)]
@@ -89,6 +94,12 @@ impl Row {
             failing_record: group.failing_record,
             last_error: feed.error.clone().or(group.last_error),
             skipped: skipped.collect(),
+        }
+    }
+
+    fn hold_for_trial(&mut self) {
+        if self.state == "running" && !matches!(self.kind, "link" | "view") {
+            self.state = "waiting";
         }
     }
 
@@ -187,13 +198,24 @@ fn merge(feeds: &mut Vec<FeedStatus>, others: Vec<FeedStatus>) {
 pub(super) async fn list(cluster: &Cluster) -> Result<Answer, Failure> {
     let feeds = FeedOperator::new(&cluster.operator).status().await;
     let mut feeds = feeds.map_err(|error| cluster.failure("list the feeds", error, "status"))?;
-    merge(&mut feeds, of_each_member(cluster).await);
-    let rows = rows(&feeds);
+    let (others, is_trial) = join(of_each_member(cluster), cluster.operator.is_trial()).await;
+    merge(&mut feeds, others);
+    let mut rows = rows(&feeds);
+    let is_trial = is_trial.unwrap_or(false);
+    if is_trial {
+        rows.iter_mut().for_each(Row::hold_for_trial);
+    }
     let mut lines = vec![match rows.is_empty() {
         true => "The cluster has no feeds.".to_owned(),
         false => render::table(&HEADING, &rows.iter().map(Row::cells).collect::<Vec<_>>()),
     }];
     lines.extend(rows.iter().flat_map(|row| row.notes(cluster)));
+    if is_trial {
+        let command = cluster.command_line("declare-real");
+        lines.push(format!(
+            "! The cluster is a trial, so only its links and views run. If it is the real one: {command}"
+        ));
+    }
     Ok(Answer { text: lines.join("\n"), json: json!({ "feeds": rows }) })
 }
 
@@ -220,6 +242,30 @@ async fn unfinished(operator: FeedOperator<'_>, name: &str, change: &FeedsComman
     }
 }
 
+/// Leaves alone each shard that can still deliver all its records once, even if it is paused or failing.
+async fn reset_where_lost(operator: FeedOperator<'_>, name: &str, start: Start) -> Result<(), OperatorError> {
+    let feeds = operator.status().await?;
+    let Some(feed) = feeds.iter().find(|feed| feed.name == name && feed.kind != Kind::View) else {
+        return Err(OperatorError::Refused(format!("there is no feed {name:?} that takes orders")));
+    };
+    let lost: Vec<u32> = feed.groups.iter().filter(|at| at.is_lost).map(|at| at.group).collect();
+    // A source has no shards, and a removed feed has no cursors.
+    if feed.is_source() || feed.mode == Mode::Removed {
+        return operator.reset(name, None, start).await;
+    }
+    if lost.is_empty() {
+        return Err(OperatorError::Refused(format!(
+            "{name} is not lost, and a reset makes it skip or repeat records. To accept that, name a shard with --group, or \
+             add --even-healthy for all"
+        )));
+    }
+    if lost.len() == feed.groups.len() {
+        return operator.reset(name, None, start).await;
+    }
+    let resets = stream::iter(lost).map(|group| operator.reset(name, Some(group), start));
+    resets.buffered(RESETS_AT_ONCE).try_collect().await
+}
+
 pub(super) async fn change(cluster: &Cluster, change: FeedsCommand) -> Result<Answer, Failure> {
     let operator = FeedOperator::new(&cluster.operator);
     let (verb, feed, effect, result) = match &change {
@@ -234,8 +280,11 @@ pub(super) async fn change(cluster: &Cluster, change: FeedsCommand) -> Result<An
             format!("skips record {record} of group {group}"),
             operator.skip(feed, *group, *record).await,
         ),
-        FeedsCommand::Reset { feed, from, group } => {
-            let reset = |start| operator.reset(feed, *group, start);
+        FeedsCommand::Reset { feed, from, group, even_healthy } => {
+            let reset = async |start| match group.is_some() || *even_healthy {
+                true => operator.reset(feed, *group, start).await,
+                false => reset_where_lost(operator, feed, start).await,
+            };
             let (result, text) = match from {
                 Beginning::First => (reset(Start::First).await, "with the first record"),
                 Beginning::Now => (reset(Start::Now).await, "after the newest record"),
