@@ -6,6 +6,7 @@
 //! | [`SimulatedFiles`] | put the files of a connection on a simulated disk |
 //! | [`watch_memory`] | see and refuse the allocations of a statement |
 //! | [`watch_progress`] | pause and interrupt a long statement |
+//! | [`create_text_function`] | replace a function on text by one that can be interrupted |
 //! | [`has_deferred_violations`] | check deferred foreign keys without a commit |
 //! | [`reset_last_insert_rowid`] | hide the inserts of earlier calls without a write |
 //! | [`start_writeback`] | send written pages to the disk before their sync |
@@ -16,6 +17,7 @@ mod file;
 mod memory;
 mod progress;
 mod simulated;
+mod text_function;
 mod vfs;
 mod writeback;
 
@@ -27,6 +29,7 @@ pub use memory::{has_lacked_memory, watch_memory};
 pub use progress::watch_progress;
 use rusqlite::{Connection, ffi};
 pub use simulated::SimulatedFiles;
+pub use text_function::{Answer, Argument, TextFunction, create_text_function};
 pub use vfs::open;
 pub use writeback::start_writeback;
 

@@ -2,6 +2,7 @@
 
 mod replicas;
 mod functions;
+mod searches;
 mod refusals;
 mod requests;
 mod limits;

@@ -14,6 +14,7 @@
 //! | `foreign_keys` | checks deferred keys, and the children of a table that is dropped |
 //! | `hooks` | counts steps, and watches rowids |
 //! | `functions` | time and random numbers from the log |
+//! | `searches` | `instr`, `replace`, `trim` and `unhex` within the time limit |
 //!
 //! # Invariants
 //!
@@ -34,6 +35,7 @@ mod foreign_keys;
 mod hooks;
 pub(crate) mod parameter;
 mod functions;
+mod searches;
 
 use std::fmt;
 

@@ -15,7 +15,7 @@ use rusqlite::{Error, Result, ffi};
 use super::accepted::AcceptedTexts;
 use super::hooks::{self, Activity, Call, Shared};
 use super::schema::Schema;
-use super::{CACHED_STATEMENTS, MAX_VALUE_BYTES, foreign_keys, functions};
+use super::{CACHED_STATEMENTS, MAX_VALUE_BYTES, foreign_keys, functions, searches};
 use crate::failure::{error, kind_of, refusal, to_io};
 use crate::store::Guard;
 
@@ -47,6 +47,7 @@ impl Session {
     pub(crate) fn new(mut raw: rusqlite::Connection, guard: Arc<Guard>, is_writer: bool) -> Result<Session> {
         let shared = Arc::new(Shared::new(guard));
         functions::install(&raw, &shared)?;
+        searches::install(&raw, &shared)?;
         hooks::install(&mut raw, &shared, is_writer)?;
         raw.set_prepared_statement_cache_capacity(CACHED_STATEMENTS);
         raw.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
