@@ -64,7 +64,11 @@ fn is_held(number: &str) -> bool {
     };
     number.parse::<i64>().is_ok()
         || number.parse::<u64>().is_ok()
-        || number.parse::<f64>().is_ok_and(|float| digits(&format!("{float:e}")) == digits(number))
+        || number.parse::<f64>().is_ok_and(|float| {
+            // If two forms are equally short and near, serde_json and Rust choose different ones.
+            let is_same = |text: String| digits(&text) == digits(number);
+            is_same(format!("{float:e}")) || is_same(serde_json::Value::from(float).to_string())
+        })
 }
 
 #[cfg(test)]

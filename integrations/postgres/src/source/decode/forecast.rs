@@ -13,8 +13,13 @@ const TEXT_BYTES_MIN: usize = 256 << 10;
 
 /// Whether [`Shadow`] can stand in for a `T` that is decoded from this text.
 pub(super) fn applies<T>(text: &str) -> bool {
-    let keeping_all = [type_name::<Value>(), type_name::<Vec<Value>>(), type_name::<Map<String, Value>>()];
-    text.len() >= TEXT_BYTES_MIN && keeping_all.contains(&type_name::<T>())
+    text.len() >= TEXT_BYTES_MIN && keeps_all::<T>()
+}
+
+/// Whether `T` is one of serde_json's types.
+pub(super) fn keeps_all<T>() -> bool {
+    [type_name::<Value>(), type_name::<Vec<Value>>(), type_name::<Map<String, Value>>()]
+        .contains(&type_name::<T>())
 }
 
 /// Has the size of a [`Value`], and reads what that would read. So it costs the same budget, but it allocates nothing.

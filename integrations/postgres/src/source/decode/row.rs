@@ -333,6 +333,21 @@ mod tests {
     }
 
     #[test]
+    fn a_json_value_keeps_the_digits_of_each_number() {
+        use serde_json::{Map, Value, json};
+
+        let text = r#"{"wei": 25000000000000000001, "more": [1e-400, 0.1, 2.9802322387695312e-8]}"#;
+        let expected =
+            json!({"wei": "25000000000000000001", "more": ["1e-400", 0.1, 1.0 / f64::from(1_u32 << 25)]});
+        assert_eq!(read(Kind::Json, Some(text)), Ok(Some(expected.clone())));
+        assert_eq!(read::<Map<String, Value>>(Kind::Json, Some(text)).map(Value::Object), Ok(expected));
+        assert_eq!(read(array_of(Kind::Json), Some("{1e-400}")), Ok(vec![json!("1e-400")]));
+        assert_eq!(read(Kind::Json, Some("[25000000000000000001]")), Ok([25_000_000_000_000_000_001_u128]));
+        let private = r#"{"$serde_json::private::RawValue": "1"}"#;
+        assert_eq!(read(Kind::Json, Some(private)), Ok(json!(private)));
+    }
+
+    #[test]
     fn only_a_struct_skips_a_column_and_only_one_that_no_field_has() {
         #[derive(Deserialize)]
         #[expect(dead_code, reason = "only the names count")]

@@ -25,7 +25,7 @@ pub enum Kind {
     Integer,
     /// A floating-point number.
     Float,
-    /// `json` or `jsonb`.
+    /// `json` or `jsonb`. A `serde_json::Value` gets it like `AnyJson`.
     Json,
     /// The same, but what a `serde_json::Value` would change or refuse is a string.
     AnyJson,
@@ -179,11 +179,12 @@ impl<'de> Deserializer<'de> for Value<'_> {
             Kind::Integer => visitor.visit_i64(self.number()?),
             // JSON would turn NaN and the infinities into null.
             Kind::Float if self.number::<f64>()?.is_finite() => visitor.visit_f64(self.number()?),
-            Kind::Json => self.json(|json| json.deserialize_any(visitor)),
-            Kind::AnyJson => match exact::respelled(self.text()?) {
-                Some(text) => {
-                    Value { kind: &Kind::Json, text: Some(&text), budget: None }.deserialize_any(visitor)
-                }
+            Kind::Json if !forecast::keeps_all::<V::Value>() => {
+                self.json(|json| json.deserialize_any(visitor))
+            }
+            Kind::Json | Kind::AnyJson => match exact::respelled(self.text()?) {
+                Some(text) => Value { kind: &Kind::Json, text: Some(&text), budget: None }
+                    .json(|json| json.deserialize_any(visitor)),
                 None => visitor.visit_str(self.text()?),
             },
             Kind::Array { element, delimiter } => self.array(element, *delimiter, visitor),
