@@ -142,11 +142,72 @@ fn a_schema_beyond_a_limit_is_refused() {
         (json!({"$ref": "other.json"}), "nothing is fetched"),
         (json!({"items": {"$id": "other"}}), "`$id` is not supported"),
         (json!({"$dynamicRef": "#meta"}), "`$dynamicRef` is not supported"),
-        (json!({"pattern": "(a)\\1"}), "regex"),
+        (json!({"pattern": "(a)\\1"}), "back-reference"),
+        (json!({"properties": {"price": {"pattern": r"^(?!^[-+.]*$)[+-]?0*\d*\.?\d*$"}}}), "look-around"),
+        (json!({"patternProperties": {"^(?=a)": {}}}), "look-around"),
+        (json!({"properties": {"examples": {"$ref": "other.json"}}}), "nothing is fetched"),
+        (json!({"$ref": "#/examples/0", "examples": [{"items": {"$ref": "#"}}]}), "contains itself"),
     ];
     for (refused, cause) in cases {
         let error = text_of(schema::accept(&refused).unwrap_err());
         assert!(error.contains(cause), "{cause}: {error}");
+    }
+}
+
+#[test]
+fn each_standard_format_is_checked_in_each_draft_or_refused_by_name() {
+    let drafts = [
+        "http://json-schema.org/draft-04/schema#",
+        "http://json-schema.org/draft-06/schema#",
+        "http://json-schema.org/draft-07/schema#",
+        "https://json-schema.org/draft/2019-09/schema",
+        "https://json-schema.org/draft/2020-12/schema",
+    ];
+    let formats = [
+        ("date", "2027-01-08"),
+        ("date-time", "2027-01-08T12:00:00Z"),
+        ("duration", "P1D"),
+        ("email", "ann@shop.example"),
+        ("hostname", "shop.example"),
+        ("idn-email", "ann@shop.example"),
+        ("idn-hostname", "shop.example"),
+        ("ipv4", "127.0.0.1"),
+        ("ipv6", "::1"),
+        ("iri", "urn:ä"),
+        ("iri-reference", "ä"),
+        ("json-pointer", "/a"),
+        ("regex", "a+"),
+        ("relative-json-pointer", "0/a"),
+        ("time", "12:00:00Z"),
+        ("uri", "urn:a"),
+        ("uri-reference", "a"),
+        ("uri-template", "{a}"),
+        ("uuid", "3f0c2a6e-5d1b-4c57-9a44-0b7e6f1d2c88"),
+    ];
+    for draft in drafts {
+        for (format, right) in formats {
+            let wanted = json!({"$schema": draft, "format": format});
+            let validator = schema::compile(&wanted).unwrap();
+            assert!(validator.is_valid(&json!(right)), "{wanted}");
+            match schema::accept(&wanted) {
+                Ok(_) => assert!(!validator.is_valid(&json!("not (valid {at all")), "{wanted}"),
+                Err(failure) => assert!(format.starts_with("idn-") && text_of(failure).contains(format)),
+            }
+        }
+    }
+}
+
+#[test]
+fn a_keyword_within_a_value_is_none() {
+    let value = json!({"$ref": "other.json", "$id": "other", "format": "idn-email"});
+    for (keyword, member) in [
+        ("examples", json!([value])),
+        ("enum", json!([value])),
+        ("default", value.clone()),
+        ("const", value.clone()),
+        ("x-source", value.clone()),
+    ] {
+        assert!(schema::accept(&json!({"properties": {"link": {keyword: member}}})).is_ok(), "{keyword}");
     }
 }
 

@@ -8,7 +8,7 @@ use jsonschema::{PatternOptions, Validator};
 use lovebird::schemas::breaks_for_readers;
 use lovebird::serve::Failure;
 use lovebird::serve::axum::http::StatusCode;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const BYTES_MAX: usize = 64 << 10;
 
@@ -29,6 +29,21 @@ const PATTERNS_MAX: usize = 100;
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 const ALL_PATTERNS_BYTES_MAX: usize = 4 << 20;
 
+/// The validator knows these formats only in later drafts. They are checked in all.
+const LATER_FORMATS: [&str; 8] = [
+    "duration",
+    "iri",
+    "iri-reference",
+    "json-pointer",
+    "relative-json-pointer",
+    "uri-reference",
+    "uri-template",
+    "uuid",
+];
+
+/// These standard formats need Unicode's tables for host names, which this program lacks.
+const UNCHECKED_FORMATS: [&str; 2] = ["idn-email", "idn-hostname"];
+
 /// The highest number of characters that an error quotes, and of breaking changes that it lists.
 const SHOWN_CHARS_MAX: usize = 300;
 const SHOWN_BREAKS_MAX: usize = 20;
@@ -41,6 +56,12 @@ pub fn accept(schema: &Value) -> Result<String, Failure> {
     }
     if text.len() > BYTES_MAX {
         return Err(invalid(format!("it may have {BYTES_MAX} bytes, not {}", text.len())));
+    }
+    // A schema that is stored with such a format must go on working, so `compile` takes it.
+    if let Some(format) = Size::of(schema)?.unchecked_format {
+        return Err(invalid(format!(
+            "the server cannot check the format `{format}`: leave it out, or use a `pattern`"
+        )));
     }
     compile(schema)?;
     Ok(text)
@@ -73,16 +94,27 @@ pub fn check_value(validator: &Validator, value: &Value) -> Result<(), Failure> 
 }
 
 pub fn compile(schema: &Value) -> Result<Validator, Failure> {
-    let mut size = Size { root: schema, values: 0, fields: 0, patterns: 0 };
-    size.add(schema, 0, 0)?;
+    let size = Size::of(schema)?;
     let pattern_bytes = PATTERN_BYTES_MAX.min(ALL_PATTERNS_BYTES_MAX / size.patterns.max(1));
     // This regex engine takes time linear in the length of the text, whatever the pattern.
     let patterns = PatternOptions::regex().size_limit(pattern_bytes).dfa_size_limit(pattern_bytes);
-    let options =
-        jsonschema::options().offline().should_validate_formats(true).with_pattern_options(patterns);
-    options
-        .build(schema)
-        .map_err(|error| invalid(shortened(&error)).with("field", shortened(error.instance_path())))
+    let plain = || jsonschema::options().offline().should_validate_formats(true);
+    let mut options = plain().with_pattern_options(patterns);
+    for format in LATER_FORMATS {
+        let latest = plain().build(&json!({ "format": format })).map_err(invalid)?;
+        options = options.with_format(format, move |text: &str| latest.is_valid(&text.into()));
+    }
+    options.build(schema).map_err(|error| {
+        let reason = match error.kind() {
+            ValidationErrorKind::Format { format } if format == "regex" => format!(
+                "{} is no regex that this server runs: a pattern may have no look-around, such as `(?!…)` or `(?=…)`, and no \
+                 back-reference, and must not be too large. Remove that part",
+                shortened(error.instance())
+            ),
+            _ => shortened(&error),
+        };
+        invalid(reason).with("field", shortened(error.instance_path()))
+    })
 }
 
 pub fn parse(stored: &str) -> Result<Value, Failure> {
@@ -105,17 +137,63 @@ struct Size<'a> {
     values: usize,
     fields: usize,
     patterns: usize,
+    unchecked_format: Option<&'a str>,
+}
+
+/// What the names in an object mean.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Names {
+    Keywords,
+    /// They are the user's, and each has a schema.
+    OfSchemas,
+    /// The object is a value, such as an example.
+    Data,
+}
+
+impl Names {
+    /// What the names mean within the member `name`.
+    fn within(self, name: &str) -> Names {
+        match (self, name) {
+            (Names::Data, _) | (Names::Keywords, "const" | "default" | "enum" | "example" | "examples") => {
+                Names::Data
+            }
+            (Names::Keywords, _) if name.starts_with("x-") => Names::Data,
+            (
+                Names::Keywords,
+                "properties" | "patternProperties" | "$defs" | "definitions" | "dependentSchemas"
+                | "dependencies",
+            ) => Names::OfSchemas,
+            _ => Names::Keywords,
+        }
+    }
 }
 
 impl<'a> Size<'a> {
+    fn of(root: &'a Value) -> Result<Self, Failure> {
+        let mut size = Size { root, values: 0, fields: 0, patterns: 0, unchecked_format: None };
+        size.add(root, Names::Keywords, 0, 0)?;
+        Ok(size)
+    }
+
     /// `rechecks` counts the schemas around this value that have an `unevaluated` keyword.
-    fn add(&mut self, value: &'a Value, depth: usize, mut rechecks: usize) -> Result<(), Failure> {
+    fn add(
+        &mut self,
+        value: &'a Value,
+        names: Names,
+        depth: usize,
+        mut rechecks: usize,
+    ) -> Result<(), Failure> {
         self.values += 1;
-        self.fields += value["properties"].as_object().map_or(0, |fields| fields.len());
-        rechecks +=
-            usize::from(value.get("unevaluatedProperties").or(value.get("unevaluatedItems")).is_some());
-        self.patterns += usize::from(value["pattern"].is_string());
-        self.patterns += value["patternProperties"].as_object().map_or(0, |patterns| patterns.len());
+        if names == Names::Keywords {
+            self.unchecked_format = self
+                .unchecked_format
+                .or(value["format"].as_str().filter(|format| UNCHECKED_FORMATS.contains(format)));
+            self.fields += value["properties"].as_object().map_or(0, |fields| fields.len());
+            rechecks +=
+                usize::from(value.get("unevaluatedProperties").or(value.get("unevaluatedItems")).is_some());
+            self.patterns += usize::from(value["pattern"].is_string());
+            self.patterns += value["patternProperties"].as_object().map_or(0, |patterns| patterns.len());
+        }
         if depth > DEPTH_MAX {
             return Err(invalid(format!("it contains itself, or has more than {DEPTH_MAX} levels")));
         }
@@ -130,10 +208,12 @@ impl<'a> Size<'a> {
             )));
         }
         for item in value.as_array().into_iter().flatten() {
-            self.add(item, depth + 1, rechecks)?;
+            self.add(item, names, depth + 1, rechecks)?;
         }
         for (keyword, member) in value.as_object().into_iter().flatten() {
-            self.add(self.meaning_of(keyword, member, depth)?, depth + 1, rechecks)?;
+            let meaning =
+                if names == Names::Keywords { self.meaning_of(keyword, member, depth)? } else { member };
+            self.add(meaning, names.within(keyword), depth + 1, rechecks)?;
         }
         Ok(())
     }
@@ -162,7 +242,7 @@ impl<'a> Size<'a> {
         }
     }
 
-    /// Whether `keyword` gives an id in this schema's draft. Only draft 4 uses `id`. In others, that is a field of an example or a default.
+    /// Whether `keyword` gives an id in this schema's draft. Only draft 4 uses `id`.
     fn has_ids_named(&self, keyword: &str) -> bool {
         keyword == "$id" || self.root["$schema"].as_str().is_some_and(|draft| draft.contains("draft-04"))
     }
