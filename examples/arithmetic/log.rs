@@ -17,14 +17,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures_util::stream::{self, Stream};
 use lovebird::Read;
+use lovebird::embed::json_line;
 use lovebird::feeds::{self, Feed};
 use lovebird::serve::axum::Json;
-use lovebird::serve::axum::extract::rejection::QueryRejection;
-use lovebird::serve::axum::extract::{Query, State};
+use lovebird::serve::axum::extract::State;
 use lovebird::serve::axum::http::{HeaderMap, StatusCode};
 use lovebird::serve::axum::response::sse::{self, KeepAlive, Sse};
 use lovebird::serve::axum::response::{IntoResponse, Response};
-use lovebird::serve::{App, Call, Failure};
+use lovebird::serve::{App, Call, Failure, Parameters};
 use lovebird::subscriptions::{Event, Logged, SubscribeError, Subscription};
 use lovebird_webhook::Webhook;
 use serde::Deserialize;
@@ -41,7 +41,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// Query parameters of the URL.
 #[derive(Deserialize)]
-pub struct Parameters {
+pub struct Range {
     #[serde(default = "default_from")]
     from: u64,
     #[serde(default = "default_limit")]
@@ -60,12 +60,10 @@ fn default_limit() -> u64 {
 
 pub async fn log<S: Calculator>(
     State(app): State<App<S>>,
-    parameters: Result<Query<Parameters>, QueryRejection>,
+    Parameters(Range { mut from, limit, follow }): Parameters<Range>,
     headers: HeaderMap,
     call: Call,
 ) -> Result<Response, Failure> {
-    let Query(Parameters { mut from, limit, follow }) =
-        parameters.map_err(|rejection| Failure::invalid(rejection.body_text()))?;
     // When a client reconnects, it repeats its first URL, and adds the id of the last event that it received.
     if let Some(last) = headers.get("last-event-id").filter(|_| follow) {
         match last.to_str().ok().and_then(|last| last.parse::<u64>().ok()) {
@@ -129,7 +127,7 @@ fn events<S: Calculator>(
         let event = match subscription.next().await {
             Ok(Event::Record(record)) => {
                 let event = sse::Event::default().id(record.index.to_string());
-                return Some((Ok(event.data(json(&record).to_string())), Some(subscription)));
+                return Some((Ok(event.data(json_line(json(&record).to_string()))), Some(subscription)));
             }
             // The service has no timers, and this subscription did not ask for the state.
             Ok(Event::Wake { .. } | Event::State { .. }) | Err(SubscribeError::Ended { .. }) => return None,

@@ -9,9 +9,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use axum::extract::Query;
-use axum::http::header::ACCEPT;
-use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::http::header::{ACCEPT, CONTENT_TYPE};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
@@ -20,7 +19,7 @@ use lovebird_core::ports::runtime;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::Failure;
+use super::{Failure, json_line};
 use crate::subscriptions::{Output, Outputs, Position, SubscribeError};
 use crate::{Client, Data, Service};
 
@@ -55,8 +54,9 @@ pub(crate) struct Log<S> {
     pub(crate) reports_outages: bool,
 }
 
+/// The URL parameters that say where a stream begins.
 #[derive(Deserialize)]
-struct Parameters {
+pub(crate) struct Beginning {
     from: Option<String>,
     after: Option<String>,
 }
@@ -64,13 +64,11 @@ struct Parameters {
 /// The parts of the id at which the stream begins. A client that reconnects repeats its first URL, so its header counts first.
 /// `usual` is the default for the parameter `from`.
 pub(crate) fn starts(
-    uri: &Uri,
+    Beginning { from, after }: Beginning,
     headers: &HeaderMap,
     count: usize,
     usual: &str,
 ) -> Result<Vec<String>, Failure> {
-    let Query(Parameters { from, after }) =
-        Query::try_from_uri(uri).map_err(|rejection| Failure::invalid(rejection.body_text()))?;
     let last = headers.get("last-event-id").map(|id| String::from_utf8_lossy(id.as_bytes()).into_owned());
     if let Some(id) = last.into_iter().chain(after).find(|id| !id.is_empty()) {
         let parts: Vec<_> = id.split(',').map(str::to_owned).collect();
@@ -150,7 +148,7 @@ impl<S: Service> Log<S> {
                         )
                     })?;
                 let position = outputs.position().map_or(index.to_string(), |position| position.to_string());
-                Ok(Item::Record(place, position, json))
+                Ok(Item::Record(place, position, json.map(json_line)))
             });
             Some((record.map_err(|failure| failure.in_group(group)), (outputs, None, show)))
         });
@@ -160,6 +158,10 @@ impl<S: Service> Log<S> {
 
 pub(crate) fn no_quorum(text: &str) -> Failure {
     Failure::new(StatusCode::SERVICE_UNAVAILABLE, text).with("quorum", false)
+}
+
+fn line_of(failure: &Failure) -> String {
+    json_line(json!(failure).to_string())
 }
 
 /// Sends the records. The first error ends the stream. `held` lives as long as the stream.
@@ -177,7 +179,7 @@ pub(crate) fn respond(
                 let (mut records, mut id) = state?;
                 match records.next().await? {
                     Ok(Item::NoQuorum(notice)) => {
-                        Some((Event::default().comment(json!(notice).to_string()), Some((records, id))))
+                        Some((Event::default().comment(line_of(&notice)), Some((records, id))))
                     }
                     Ok(Item::Record(place, position, json)) => {
                         id[place] = position;
@@ -186,16 +188,16 @@ pub(crate) fn respond(
                     }
                     // The node stops. The client continues with another one.
                     Err(failure) if failure.status() == StatusCode::SERVICE_UNAVAILABLE => None,
-                    Err(failure) => {
-                        Some((Event::default().event("error").data(json!(failure).to_string()), None))
-                    }
+                    Err(failure) => Some((Event::default().event("error").data(line_of(&failure)), None)),
                 }
             });
         let messages = stream::iter(begun).chain(messages).map(move |message| {
             let _held = &held;
             Ok::<_, Infallible>(message)
         });
-        Ok(Sse::new(messages).keep_alive(KeepAlive::new().interval(KEEP_ALIVE)).into_response())
+        // Without the charset, Python's `requests` reads the stream as Latin-1.
+        let kind = [(CONTENT_TYPE, "text/event-stream; charset=utf-8")];
+        Ok((kind, Sse::new(messages).keep_alive(KeepAlive::new().interval(KEEP_ALIVE))).into_response())
     })
 }
 
@@ -205,7 +207,7 @@ pub(crate) fn finish(opened: Result<Response, Failure>, request: &HeaderMap) -> 
     match opened {
         // A browser gives up for good after any status but 200. After a stream's end, it connects again.
         Err(failure) if is_event_source && failure.status() == StatusCode::SERVICE_UNAVAILABLE => {
-            let message = Event::default().retry(RETRY_PAUSE).comment(json!(failure).to_string());
+            let message = Event::default().retry(RETRY_PAUSE).comment(line_of(&failure));
             Sse::new(stream::iter([Ok::<_, Infallible>(message)])).into_response()
         }
         // Without this header, nginx holds the messages back until its buffer is full.

@@ -7,6 +7,7 @@
 //! | serve an axum router and the node on one port, with TLS | `NodeHandle::serve` | `axum` |
 //! | turn an error into an HTTP response | `Failure` | `axum` |
 //! | let callers follow the log over HTTP | `Watch` | `axum` |
+//! | write JSON as one line of a stream | [`json_line`] | |
 //! | put the node on the port of a tonic server, or of any other | `SharedPort` | `shared-port` |
 //! | turn an error into a gRPC status | `status` | `shared-port` |
 //! | stop at Ctrl-C or SIGTERM | `stop_signal` | `shared-port` or `probes` |
@@ -32,6 +33,9 @@
 mod handle;
 mod arrival;
 mod run;
+mod lines;
+#[cfg(any(feature = "axum", feature = "serve"))]
+pub(crate) mod names;
 #[cfg(feature = "probes")]
 mod probes;
 #[cfg(feature = "probes")]
@@ -52,6 +56,7 @@ mod web;
 #[cfg(any(feature = "axum", feature = "serve"))]
 pub use failure::Failure;
 pub use handle::{NodeHandle, NotStarted};
+pub use lines::json_line;
 #[cfg(feature = "shared-port")]
 pub use lovebird_transport::{ConnectionInfo, SharedPort};
 #[cfg(feature = "probes")]

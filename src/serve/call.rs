@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use axum::extract::{ConnectInfo, FromRequest, Query, Request};
-use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, EXPECT};
+use axum::extract::{ConnectInfo, FromRequest, Request};
+use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, IF_MATCH, IF_NONE_MATCH};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
@@ -17,7 +17,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::listener::Visitor;
-use super::{Failure, json};
+use super::{Failure, json, parameters};
 use crate::clients::{Key, NAME_BYTES_MAX};
 use crate::{OnceKey, Read};
 
@@ -45,7 +45,7 @@ pub(super) struct BodyLimit(pub(super) usize);
 const KEEP_REPLIES: [&str; 2] = ["keep-replies", "keep_replies"];
 
 /// A request's body, its `Idempotency-Key`, and the parameters that `/commands` and `/queries` take. Make it the last argument of a
-/// handler, and pass it to [`App`](super::App).
+/// handler, and pass it to [`App`](super::App). It refuses any other parameter, unless the handler has [`Parameters`](super::Parameters).
 #[derive(Clone, Debug)]
 pub struct Call {
     body: Vec<u8>,
@@ -63,6 +63,8 @@ pub struct Call {
     pub(super) group_key: Option<String>,
     /// Whether `Content-Type` says that each line of the body is one value.
     pub(super) has_lines: bool,
+    /// Whether the request has `If-Match` or `If-None-Match`.
+    has_condition: bool,
 }
 
 pub(super) enum AnyKey {
@@ -71,7 +73,7 @@ pub(super) enum AnyKey {
 }
 
 #[derive(Deserialize)]
-struct Parameters {
+struct Common {
     timeout_ms: Option<u64>,
     read: Option<Freshness>,
     #[serde(rename = "at-least", alias = "at_least")]
@@ -89,7 +91,7 @@ enum Freshness {
     Stale,
 }
 
-impl Parameters {
+impl Common {
     /// Required freshness of a read.
     fn read(&self) -> Result<Read, &'static str> {
         if let Some(index) = self.at {
@@ -114,7 +116,8 @@ impl Call {
         &self.body
     }
 
-    /// Reads the body as JSON, as `POST /commands` does. The failure says where it is wrong.
+    /// Reads the body as JSON, as `POST /commands` does. It refuses a field that `T` would drop, and a number that `T` would round. The
+    /// failure says where the body is wrong.
     pub fn json<T: serde::de::DeserializeOwned>(&self) -> Result<T, Failure> {
         super::json::read(&self.body)
     }
@@ -190,12 +193,10 @@ impl Call {
         }
     }
 
-    /// The parameter `keep-replies` of a batch.
-    pub(super) fn keeps_replies(&self) -> Result<bool, Failure> {
-        let given = self.parameters.iter().find(|(name, _)| KEEP_REPLIES.contains(&name.as_str()));
-        given.map_or(Ok(true), |(_, value)| {
-            value.parse().map_err(|_| Failure::invalid("invalid keep-replies: expected true or false"))
-        })
+    /// For the server's own routes, which would otherwise write although the condition is false.
+    pub(super) fn refuse_conditions(&self) -> Result<(), Failure> {
+        let text = "this route checks neither If-Match nor If-None-Match: put the condition into a command";
+        if self.has_condition { Err(Failure::invalid(text)) } else { Ok(()) }
     }
 
     /// The key of a batch whose items have this `digest`: as each shard stores it, and as the group of all keys does.
@@ -218,16 +219,18 @@ impl Call {
 
     fn of(request: Request) -> BoxFuture<'static, Result<Call, Failure>> {
         Box::pin(async move {
-            let (parameters, key) =
-                (Query::<Parameters>::try_from_uri(request.uri()), key(request.headers()));
+            let parameters = parameters::check_undeclared(request.uri(), request.extensions())
+                .and_then(|()| parameters::read::<Common>(request.uri()));
+            let key = key(request.headers());
+            let has_condition =
+                [IF_MATCH, IF_NONE_MATCH].iter().any(|name| request.headers().contains_key(name));
             let target = [request.method().as_str(), request.uri().path()].join(" ");
             let bound_parameters = bound_parameters(request.uri());
             let visitor = request.extensions().get::<ConnectInfo<Visitor>>().cloned();
             let scope = request.extensions().get().copied();
             let has_lines = has_lines(request.headers());
             let body = body(request).await?;
-            let Query(parameters) =
-                parameters.map_err(|rejection| Failure::invalid(rejection.body_text()))?;
+            let parameters = parameters?;
             let timeout_ms = parameters.timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT);
             if !(1..=TIMEOUT_MS_MAX).contains(&timeout_ms) {
                 return Err(Failure::invalid(format!(
@@ -252,6 +255,7 @@ impl Call {
                 group: parameters.group,
                 group_key: parameters.key,
                 has_lines,
+                has_condition,
             })
         })
     }
@@ -267,8 +271,7 @@ impl<S: Send + Sync> FromRequest<S> for Call {
 
 /// The parameters that say what a request does. Stored keys depend on this form, so never change it.
 fn bound_parameters(uri: &Uri) -> Result<Vec<(String, String)>, Failure> {
-    let Query(mut pairs) = Query::<Vec<(String, String)>>::try_from_uri(uri)
-        .map_err(|rejection| Failure::invalid(rejection.body_text()))?;
+    let mut pairs: Vec<(String, String)> = parameters::read(uri)?;
     // A retry may wait longer, or ask for fresher reads.
     pairs.retain(|(name, _)| !["timeout_ms", "read", "at-least", "at_least"].contains(&name.as_str()));
     // The values of a repeated name keep their order, because it may matter.

@@ -3,7 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use axum::extract::State;
-use axum::http::{HeaderMap, Uri};
+use axum::http::HeaderMap;
 use axum::response::Response;
 use futures_util::future::try_join_all;
 use futures_util::stream::{self, StreamExt};
@@ -14,8 +14,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use super::changes::Shown;
-use super::{App, Call, Failure};
-use crate::embed::events::{Item, Log, Records, finish, no_quorum, respond, starts};
+use super::{App, Call, Failure, Parameters};
+use crate::embed::events::{Beginning, Item, Log, Records, finish, no_quorum, respond, starts};
 use crate::status::Health;
 use crate::subscriptions::Output;
 use crate::{Data, Service};
@@ -52,16 +52,16 @@ struct Message<C, R, E> {
 
 pub(super) async fn stream<S: Service, E: Data>(
     State(app): State<App<S>>,
-    uri: Uri,
+    Parameters(beginning): Parameters<Beginning>,
     headers: HeaderMap,
     call: Call,
 ) -> Response {
-    finish(open::<S, E>(&app, &uri, &headers, &call).await, &headers)
+    finish(open::<S, E>(&app, beginning, &headers, &call).await, &headers)
 }
 
 async fn open<S: Service, E: Data>(
     app: &App<S>,
-    uri: &Uri,
+    beginning: Beginning,
     headers: &HeaderMap,
     call: &Call,
 ) -> Result<Response, Failure> {
@@ -71,7 +71,7 @@ async fn open<S: Service, E: Data>(
         }
         _ => vec![app.choose(call, None)?],
     };
-    let starts = starts(uri, headers, groups.len(), "")?;
+    let starts = starts(beginning, headers, groups.len(), "")?;
     let permit = app.place_for_stream()?;
     let opened = groups.into_iter().zip(starts).enumerate().map(|(place, (group, start))| async move {
         // The stream goes on with the other groups during the outage of one. Without groups, the node's own health tells of it.

@@ -40,7 +40,7 @@ mod origins;
 mod call;
 mod app;
 mod json;
-mod rounding;
+mod parameters;
 mod routes;
 mod batch;
 mod mounts;
@@ -80,6 +80,7 @@ pub use console::Lines;
 use mounts::{Declared, Mount};
 #[cfg(feature = "schemas")]
 pub use openapi::Described;
+pub use parameters::Parameters;
 #[doc(no_inline)]
 pub use {axum, clap};
 
@@ -282,7 +283,7 @@ impl<S: Service> Server<S> {
         self
     }
 
-    /// Adds routes with other paths than the server's own. Their handlers can extract `State<App<S>>`, [`Call`] and `Extension<Caller>`.
+    /// Adds routes with other paths than the server's own. Their handlers can extract `State<App<S>>`, [`Parameters`], [`Call`] and `Extension<Caller>`.
     /// `GET` needs the right to query, and the other methods need the right to propose. If one of your routes matches the path
     /// of a [batch](crate::guide::server#many-commands-in-one-request), yours answers there.
     pub fn routes(self, routes: Router<App<S>>) -> Self {

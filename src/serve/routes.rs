@@ -13,7 +13,7 @@ use axum::routing::{MethodRouter, post};
 use super::access::Access;
 use super::call::BodyLimit;
 use super::listener::Visitor;
-use super::{App, Call, Failure, json};
+use super::{App, Call, Failure, json, parameters};
 use crate::Service;
 use crate::embed::failure::Rejected;
 
@@ -52,7 +52,7 @@ pub(super) fn guarded(
         let checked = access.check(visitor.caller.clone(), &mut request);
         request.extensions_mut().insert(BodyLimit(body_bytes));
         async move {
-            let mut response = match checked {
+            let mut response = match checked.and_then(|()| check_report(&request)) {
                 Ok(()) => next.run(request.map(|body| open.receive(body))).await,
                 Err(refusal) => refusal.into_response(),
             };
@@ -85,6 +85,16 @@ pub(super) fn guarded(
         .layer(from_fn(guard))
 }
 
+/// The routes that take no [`Call`]. `/health` and `/ready` take anything, because a refusal there would take the node out of service.
+fn check_report(request: &Request) -> Result<(), Failure> {
+    match request.uri().path() {
+        "/status" | "/metrics" | "/openapi.json" => {
+            parameters::check_undeclared(request.uri(), request.extensions())
+        }
+        _ => Ok(()),
+    }
+}
+
 pub(super) async fn command<S: Service>(State(app): State<App<S>>, call: Call) -> Result<Response, Failure> {
     propose(&app, &call, json::read(call.body())?).await
 }
@@ -94,6 +104,7 @@ pub(super) async fn propose<S: Service>(
     call: &Call,
     proposal: S::Proposal,
 ) -> Result<Response, Failure> {
+    call.refuse_conditions()?;
     let (group, done) = app.propose(call, proposal).await?;
     success(group, done.index, "reply", serde_json::to_string(&done.reply))
         .map_err(|failure| failure.with("outcome", "settled"))

@@ -5,6 +5,7 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
+use lovebird::embed::json_line;
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
@@ -73,7 +74,7 @@ impl Output {
         self.close_line();
         match self.format {
             Format::Text => print(&answer.text),
-            Format::Json => print(&answer.json.to_string()),
+            Format::Json => print(&line_of(&answer.json)),
         }
     }
 
@@ -97,14 +98,14 @@ impl Output {
     pub(crate) fn note(&mut self, note: &Answer) -> Result<(), Failure> {
         match self.format {
             Format::Text => writeln!(io::stderr(), "{}", note.text).map_err(Failure::Output),
-            Format::Json => print(&json!({ "progress": note.json }).to_string()),
+            Format::Json => print(&line_of(&json!({ "progress": note.json }))),
         }
     }
 
     /// Prints a progress line that only programs want. Errors are ignored.
     pub(crate) fn detail(&mut self, detail: &Value) {
         if self.format == Format::Json {
-            let _ = print(&json!({ "progress": detail }).to_string());
+            let _ = print(&line_of(&json!({ "progress": detail })));
         }
     }
 
@@ -116,7 +117,7 @@ impl Output {
         }
         self.last_progress = Some(Instant::now());
         let _ = match self.style {
-            ProgressStyle::Json => print(&json!({ "progress": progress.json }).to_string()).is_ok(),
+            ProgressStyle::Json => print(&line_of(&json!({ "progress": progress.json }))).is_ok(),
             ProgressStyle::Lines => writeln!(io::stderr(), "{}", progress.text).is_ok(),
             ProgressStyle::InPlace => {
                 self.line_is_open = true;
@@ -139,6 +140,10 @@ impl Drop for Output {
     }
 }
 
+fn line_of(json: &Value) -> String {
+    json_line(json.to_string())
+}
+
 fn print(text: &str) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     writeln!(out, "{text}").and_then(|()| out.flush()).map_err(Failure::Output)
@@ -148,7 +153,7 @@ fn print(text: &str) -> Result<(), Failure> {
 pub(crate) fn print_failure(failure: &Failure, format: Format) {
     let _ = match format {
         Format::Text => writeln!(io::stderr(), "{failure}"),
-        Format::Json => writeln!(io::stderr(), "{}", failure.json()),
+        Format::Json => writeln!(io::stderr(), "{}", line_of(&failure.json())),
     };
 }
 

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use lovebird::jobs::JobClient;
-use lovebird::serve::axum::extract::{Path, Query, State};
+use lovebird::serve::axum::extract::{Path, State};
 use lovebird::serve::axum::http::StatusCode;
 use lovebird::serve::axum::routing::{get, post, put};
 use lovebird::serve::axum::{Extension, Json, Router};
-use lovebird::serve::{App, Call, Failure};
+use lovebird::serve::{App, Call, Failure, Parameters};
 use lovebird::services::NoService;
 use lovebird::subscriptions::Event;
 use lovebird::tables::TableClient;
@@ -111,7 +111,7 @@ struct Page {
     after: u64,
 }
 
-async fn hours(site: Site, Query(Page { mut after }): Query<Page>, call: Call) -> Reply {
+async fn hours(site: Site, Parameters(Page { mut after }): Parameters<Page>, call: Call) -> Reply {
     let topic = groups::<Topic<Hour>>(&site, &call, "hours").await?.group(0);
     let last = topic.query((), Read::Linearizable).await?.answer;
     let (mut log, mut hours) = (topic.subscribe(after.min(last) + 1), Vec::new());
@@ -132,7 +132,7 @@ struct Words {
 async fn search(
     site: Site,
     Extension(index): Extension<Search>,
-    Query(words): Query<Words>,
+    Parameters(words): Parameters<Words>,
     call: Call,
 ) -> Reply {
     if words.q.len() > 1000 {

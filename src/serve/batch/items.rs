@@ -51,7 +51,8 @@ impl<'a> Items<'a> {
     pub(super) fn read<T: DeserializeOwned>(&self, place: usize) -> Result<T, Failure> {
         let range = self.ranges[place].clone();
         let item = &self.body[range.clone()];
-        json::read(item).or_else(|_| json::read(&self.alone(range))).map_err(|failure| {
+        json::read(item).map_err(|unplaced| {
+            let failure = json::read::<T>(&self.alone(range)).err().unwrap_or(unplaced);
             if self.is_array || is_one_value(item) {
                 return failure;
             }

@@ -13,8 +13,9 @@ use axum::extract::State;
 use axum::routing::{MethodRouter, post};
 use futures_util::future::join_all;
 use lovebird_core::client::{BatchKey, BatchSession};
+use serde::Deserialize;
 
-use super::{App, Call, Failure};
+use super::{App, Call, Failure, Parameters};
 use crate::clients::Cause;
 use crate::{Client, Committed, ProposeError, Service};
 use answer::Answer;
@@ -34,9 +35,20 @@ pub(super) fn route<S: Service>(app: App<S>) -> MethodRouter {
     post(propose::<S>).with_state(app)
 }
 
-async fn propose<S: Service>(State(app): State<App<S>>, call: Call) -> Result<Answer, Failure> {
+#[derive(Deserialize)]
+struct Options {
+    #[serde(rename = "keep-replies", alias = "keep_replies")]
+    keep_replies: Option<bool>,
+}
+
+async fn propose<S: Service>(
+    State(app): State<App<S>>,
+    Parameters(options): Parameters<Options>,
+    call: Call,
+) -> Result<Answer, Failure> {
     call.check_for_command()?;
-    let keeps_replies = call.keeps_replies()?;
+    call.refuse_conditions()?;
+    let keeps_replies = options.keep_replies.unwrap_or(true);
     let items = Items::of(call.body(), call.has_lines, ITEMS_MAX)?;
 
     // Find the group of each item.

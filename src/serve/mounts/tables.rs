@@ -3,15 +3,15 @@
 use std::ops::Bound;
 
 use axum::Router;
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{self, Path, State};
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::get;
 use serde::{Deserialize, Serialize};
 
 use super::{Mount, PAGE_ROWS_MAX};
-use crate::serve::{App, Call, Failure, json, rounding, routes};
+use crate::serve::{App, Call, Failure, Parameters, json, routes};
 use crate::tables::{Change, Query, Row, Step, Table, TableClient, TableKey};
 use crate::{Data, Read};
 
@@ -39,7 +39,7 @@ pub(super) fn routes<K: TableKey, V: Data>(mount: &Mount) -> Router<TableApp<K, 
 /// A key that is a text stands in the URL as it is, and any other key as JSON.
 fn parse<K: TableKey>(text: &str) -> Result<K, Failure> {
     serde_json::from_value(text.into())
-        .or_else(|_| rounding::from_slice(text.as_bytes()))
+        .or_else(|_| json::from_slice(text.as_bytes()).map_err(|mistake| mistake.error))
         .map_err(|error| Failure::invalid(format!("invalid key in the URL: {error}")))
 }
 
@@ -81,10 +81,9 @@ async fn delete<K: TableKey, V: Data>(
 /// One page of the rows of all groups, in the order of their keys.
 async fn list<K: TableKey, V: Data>(
     State(app): State<TableApp<K, V>>,
-    paging: Result<extract::Query<Paging>, QueryRejection>,
+    Parameters(Paging { after, limit }): Parameters<Paging>,
     call: Call,
 ) -> Result<Response, Failure> {
-    let Paging { after, limit } = paging.map_err(|rejection| Failure::invalid(rejection.body_text()))?.0;
     let limit = limit.unwrap_or(PAGE_ROWS_MAX);
     if !(1..=PAGE_ROWS_MAX).contains(&limit) {
         return Err(Failure::invalid(format!("invalid limit {limit}: expected 1 to {PAGE_ROWS_MAX}")));

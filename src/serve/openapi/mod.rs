@@ -54,7 +54,8 @@ impl<S: Service> Server<S> {
     ///
     /// # Corner cases
     /// - If the key of a table can be any text or something else, a URL names only the texts. Reach the other rows with `propose` and `query`.
-    /// - serde also accepts some JSON that the schemas forbid, such as an array for a struct. It refuses `1.0` for an integer, which they allow.
+    /// - serde also accepts some JSON that the schemas forbid, such as an array for a struct. The server refuses some that they allow: an
+    ///   unknown field, a number that would be rounded, and `1.0` for an integer.
     /// - `services::Proto` has no schema, because its `.proto` file describes it.
     #[doc(alias("swagger"))]
     pub fn openapi(mut self) -> Self

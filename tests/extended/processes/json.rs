@@ -1,4 +1,4 @@
-//! The edges of JSON in the built-in server: huge integers, empty bodies, and rows whose value is `null`.
+//! The edges of JSON in the built-in server: long numbers, empty bodies, and rows whose value is `null`.
 
 use std::io::{BufRead, BufReader};
 
@@ -41,18 +41,25 @@ impl Server {
 }
 
 #[test]
-fn a_huge_integer_keeps_its_digits_or_is_refused() {
+fn a_long_number_keeps_its_digits_or_is_refused() {
     let market = Server::start("market");
-    let rounded = ["25000000000000000001", "18446744073709551617", "-9223372036854775809", &"7".repeat(60)];
-    for integer in rounded {
+    let rounded = [
+        "25000000000000000001",
+        "18446744073709551617",
+        "-9223372036854775809",
+        "25000000000000000001.0",
+        "0.25000000000000000001",
+        &"7".repeat(60),
+    ];
+    for number in rounded {
         for (method, path, body) in [
             ("PUT", PRICE, "N"),
             ("PUT", PRICE, r#"{"a\\": [2.5e19, "\"", {"b": N}]}"#),
             ("PUT", SAMPLE, r#"{"next": {"ratio": N}}"#),
             ("POST", "/tables/prices/commands", r#"{"put": {"key": "tea", "value": N}}"#),
         ] {
-            let reply = market.send(method, path, &body.replace('N', integer), 400);
-            assert!(reply.contains(&format!("{integer} would be rounded")), "{reply}");
+            let reply = market.send(method, path, &body.replace('N', number), 400);
+            assert!(reply.contains(&format!("{number} would be rounded")), "{reply}");
             assert!(reply.contains(r#""column":"#), "{reply}");
         }
     }
@@ -63,13 +70,10 @@ fn a_huge_integer_keeps_its_digits_or_is_refused() {
         (PRICE, "-9223372036854775808", "-9223372036854775808"),
         // JavaScript writes the float 2.5e19 so.
         (PRICE, "25000000000000000000", "2.5e"),
-        (PRICE, "18446744073709551616", "1.8446744073709552e"),
-        (PRICE, "25000000000000000001.0", "2.5e"),
-        (PRICE, "0.25000000000000000001", "0.25"),
+        (SAMPLE, r#"{"ratio": 18446744073709551616}"#, "1.8446744073709552e"),
         (PRICE, r#""\" 25000000000000000001""#, "25000000000000000001"),
         (SAMPLE, r#"{"wei": 25000000000000000001}"#, "25000000000000000001"),
         (SAMPLE, r#"{"ratio": 2.5e19, "wei": 25000000000000000002}"#, "25000000000000000002"),
-        (SAMPLE, r#"{"ratio": 0.5, "ignored": 25000000000000000001}"#, "0.5"),
     ] {
         market.send("PUT", path, body, 200);
         let row = market.send("GET", path, "", 200);

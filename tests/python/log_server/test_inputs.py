@@ -52,6 +52,9 @@ class Inputs(unittest.TestCase):
             ('{"key":"a","value":{}}', 400, "/page"),
             ('{"key":"a","value":{"page":1,"at":"yesterday"}}', 400, "/at"),
             ('{"key":"a","value":{"page":25000000000000000001}}', 400, "rounded"),
+            ('{"key":"a","value":{"page":1,"sum":12345678901234567.89}}', 400, "rounded"),
+            ('{"key":"a","value":{"page":1,"sum":1e-400}}', 400, "rounded"),
+            ('{"key":"a","value":{"page":1},"valeu":2}', 400, "unknown field `valeu`"),
             ('{"key":"a"}', 400, "missing field `value`"),
             ('{"user":"a","page":1}', 400, "key-field"),
             ('{"key":"","value":{"page":1}}', 400, "1 to 1024 bytes"),
@@ -62,6 +65,7 @@ class Inputs(unittest.TestCase):
             ('{"key":"a","value":{"page":1', 400, "invalid JSON"),
             ('{"key":"a","value":{"page":1}}' * 2, 400, "--data-binary"),
             ('{"key":"a","value":{"page":1,"x":{"$serde_json::private::RawValue":"1"}}}', 400, "reserved"),
+            (r'{"key":"a","value":{"page":1,"\u0024serde_json::private::RawValue":"1"}}', 400, "reserved"),
         ]
         for path in ("/topics/checked-topic", "/tables/checked-table"):
             self.cluster.create(path, schema=CLICK)
@@ -86,7 +90,7 @@ class Inputs(unittest.TestCase):
         values = [
             nested(64),
             "x" * ((1 << 20) - 1100),
-            "\0\u2028😀",
+            "\0\x85\u2028\u2029😀",
             -(1 << 63),
             (1 << 64) - 1,
             0.1,
@@ -97,6 +101,42 @@ class Inputs(unittest.TestCase):
             self.cluster.create(path)
             self.cluster.append(path, lines(sent))
             self.assertTrue([(it["key"], it["value"]) for it in self.cluster.read(path)] == sent)
+
+    def test_any_text_passes_a_reader_of_lines(self):
+        text = "".join(chr(it) for it in range(0x10000) if not 0xD800 <= it < 0xE000)
+        self.cluster.create("/topics/letters")
+        self.cluster.append("/topics/letters", lines([("a\u2028", text)]))
+        body = self.cluster.send(1, "/topics/letters/records").text()
+        self.assertTrue([json.loads(it)["value"] for it in body.splitlines()] == [text])
+
+    def test_each_route_refuses_an_unknown_parameter(self):
+        self.cluster.create("/tables/strict")
+        named = [f"{method} /tables/strict" for method in ("GET", "PUT", "DELETE")]
+        below = ["GET /records", "POST /records", "GET /rows", "GET /rows/a"]
+        for route in [
+            "GET /tables",
+            "GET /pipelines",
+            *named,
+            *(it.replace(" ", " /tables/strict") for it in below),
+        ]:
+            method, path = route.split()
+            for query, cause in [("timeoutms=1", "`timeout_ms`"), ("at=1", "`at`")]:
+                with self.subTest(route=route, query=query):
+                    self.assertIn(
+                        cause, self.cluster.call(f"{path}?{query}", method=method, status=400)["error"]
+                    )
+
+    def test_a_false_condition_changes_nothing(self):
+        before = self.cluster.create("/topics/guarded")
+        for method in ("DELETE", "PUT"):
+            for header in ({"If-Match": '"other"'}, {"If-None-Match": "*"}):
+                body = '{"retention":{"seconds":1}}'
+                reply = self.cluster.send(1, "/topics/guarded", body, method=method, headers=header)
+                self.assertEqual(reply.status, 412, reply)
+        self.assertEqual(self.cluster.call("/topics/guarded"), before)
+        self.assertEqual(
+            self.cluster.send(1, "/topics/guarded", method="DELETE", headers={"If-Match": "*"}).status, 200
+        )
 
     def test_files_work_as_people_save_them(self):
         first, second = '{"user":"ann","page":1}', '{"user":7,"page":2}'

@@ -24,9 +24,12 @@ class Loads(Loading):
 
         def sell():
             for cents in itertools.takewhile(lambda _: not done.wait(0.005), itertools.count()):
-                # The HTTP server of an old node would drop the coupon before it reaches the log.
+                # The HTTP server of an old node would refuse the coupon.
                 coupon = f"coupon {cents}" if upgraded else None
-                self.sell(cents, node=upgraded[0] if coupon else None, coupon=coupon)
+                if coupon:
+                    self.sell(cents, node=upgraded[0], coupon=coupon)
+                else:
+                    self.sell(cents)
                 sold[cents] = coupon
 
         def restart(node):

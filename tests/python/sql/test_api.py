@@ -74,17 +74,25 @@ class Api(unittest.TestCase):
         for path in ("/db/query", "/db/query?q=SELECT+1&level=best", "/db/backup?fmt=sql"):
             self.assertEqual(self.cluster.request(1, path).status, 400, path)
 
-    def test_a_huge_integer_is_refused_unless_its_float_has_its_digits(self) -> None:
-        for number in (25 * 10**18 + 1, 2**64 + 1, -(2**63) - 1, 10**30 + 1):
+    def test_a_long_number_is_refused_unless_its_float_has_its_digits(self) -> None:
+        for number in (25 * 10**18 + 1, 2**64, 2**64 + 1, -(2**63) - 1, 10**30 + 1):
             for path in ("/db/execute", "/db/query"):
                 for statement in (["SELECT ?", number], ["SELECT :a", {"a": number}]):
                     reply = self.cluster.request(1, path, [statement])
                     self.assertEqual(reply.status, 400, statement)
                     self.assertIn(f"{number} would be rounded", reply.json()["error"])
         # JavaScript writes the float 2.5e19 as an integer.
-        for value in (25 * 10**18, 2**64, 2.5e19, str(2**64 + 1)):
+        for value in (25 * 10**18, 2.5e19, str(2**64 + 1)):
             [result] = self.cluster.results(1, "/db/query", [["SELECT ?", value]])
             self.assertEqual(result["values"], [[value]])
+
+    def test_each_route_refuses_an_unknown_parameter(self) -> None:
+        for path in ("/db/execute", "/db/request", "/db/query", "/db/load"):
+            reply = self.cluster.request(1, f"{path}?transacton", ["SELECT 1"])
+            self.assertIn("the nearest known one is `transaction`", reply.json()["error"], path)
+        for path in ("/db/query", "/db/backup", "/readyz", "/nodes"):
+            self.assertEqual(self.cluster.request(1, f"{path}?q=SELECT+1&levle=none").status, 400, path)
+        self.cluster.results(1, "/db/execute?queue&wait&timeout=5s", ["SELECT 1"])
 
     def test_a_key_takes_effect_once_although_all_nodes_are_killed(self) -> None:
         cluster, insert = self.cluster, ["INSERT INTO once VALUES (random()) RETURNING a"]

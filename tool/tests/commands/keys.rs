@@ -102,11 +102,11 @@ fn a_key_is_bound_to_its_parameters() {
     for flags in [&[][..], &["--groups", "2"]] {
         let cluster = Cluster::start_shared(1, flags);
         assert_eq!(add(&cluster, "first", "?timeout_ms=30000").0, 200);
-        let first = add(&cluster, "new", "?to=ada&fee=1");
+        let first = add(&cluster, "new", "?key=ada&group=0");
         assert_eq!(first.1["value"], 2);
-        assert_eq!(add(&cluster, "new", "?fee=1&timeout_ms=9000&to=%61da"), first);
+        assert_eq!(add(&cluster, "new", "?group=0&timeout_ms=9000&key=%61da"), first);
         assert_eq!(add(&cluster, "bare", "").1["value"], 3);
-        for (key, parameters) in [("new", "?to=bob&fee=1"), ("new", ""), ("bare", "?to=ada")] {
+        for (key, parameters) in [("new", "?key=bob&group=0"), ("new", ""), ("bare", "?key=ada")] {
             assert_eq!(add(&cluster, key, parameters).0, 422, "{key} {parameters}");
         }
     }

@@ -1,8 +1,9 @@
 //! rqlite's routes about the cluster.
 
 use lovebird::operations::Standing;
+use lovebird::serve::Parameters;
 use lovebird::serve::axum::Json;
-use lovebird::serve::axum::extract::{Query, State};
+use lovebird::serve::axum::extract::State;
 use lovebird::serve::axum::http::StatusCode;
 use lovebird::status::Health;
 use serde_json::{Value, json};
@@ -11,7 +12,7 @@ use super::{App, Options};
 
 pub(super) async fn readyz(
     State(app): State<App>,
-    Query(options): Query<Options>,
+    Parameters(options): Parameters<Options>,
 ) -> (StatusCode, &'static str) {
     match app.node().health() {
         Health::Stopped => (StatusCode::SERVICE_UNAVAILABLE, "[-]node stopped"),
@@ -22,7 +23,7 @@ pub(super) async fn readyz(
     }
 }
 
-pub(super) async fn nodes(State(app): State<App>, Query(options): Query<Options>) -> Json<Value> {
+pub(super) async fn nodes(State(app): State<App>, Parameters(options): Parameters<Options>) -> Json<Value> {
     let urls = app.urls().await;
     let status = app.node().status();
     let shown = status

@@ -10,12 +10,12 @@ use std::time::Instant;
 use futures_util::{StreamExt, stream};
 use lovebird::Read;
 use lovebird::serve::axum::body::Body;
-use lovebird::serve::axum::extract::{FromRequest, Query, State};
+use lovebird::serve::axum::extract::{FromRequest, State};
 use lovebird::serve::axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use lovebird::serve::axum::http::request::Parts;
 use lovebird::serve::axum::http::{self, StatusCode};
 use lovebird::serve::axum::response::{IntoResponse, Response};
-use lovebird::serve::{Call, Failure};
+use lovebird::serve::{Call, Failure, Parameters};
 use lovebird::store::Room;
 use sha2::{Digest, Sha256};
 use tokio::sync::mpsc;
@@ -73,7 +73,7 @@ impl Write for Pipe {
 
 pub(super) async fn backup(
     State(app): State<App>,
-    Query(options): Query<Options>,
+    Parameters(options): Parameters<Options>,
     head: Parts,
     call: Call,
 ) -> Result<Response, Failure> {
@@ -104,7 +104,7 @@ pub(super) async fn backup(
 
 pub(super) async fn load(
     State(app): State<App>,
-    Query(options): Query<Options>,
+    Parameters(options): Parameters<Options>,
     head: Parts,
     body: Body,
 ) -> Result<Response, Failure> {

@@ -1,20 +1,49 @@
 //! Reads the parameters and the statements of a request.
 
 use std::collections::HashMap;
+use std::fmt;
 
 use lovebird::Read;
 use lovebird::serve::axum::http::HeaderMap;
 use lovebird::serve::axum::http::header::CONTENT_TYPE;
 use lovebird::serve::{Call, Failure};
-use serde::Deserialize;
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::Value as Json;
 
 use crate::{Statement, Value};
 
 /// The parameters of the URL.
-#[derive(Deserialize)]
-#[serde(transparent)]
 pub(super) struct Options(HashMap<String, String>);
+
+/// The parameters of rqlite. Its clients send some of them to every route.
+#[rustfmt::skip]
+const NAMES: &[&str] = &[
+    "q", "transaction", "level", "freshness", "associative", "blob_array", "raw_times", "timings", "pretty", "fmt", "compress",
+    "noleader", "nonvoters", "ver",
+    // These have no effect.
+    "queue", "wait", "timeout", "db_timeout", "linearizable_timeout", "freshness_strict", "redirect", "retries", "noparse",
+    "norwrandom", "norwtime", "raft_index", "qualify_columns", "vacuum", "sync",
+];
+
+/// Reads a map, but tells `Parameters` its names as a struct does.
+impl<'de> Deserialize<'de> for Options {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Options, D::Error> {
+        deserializer.deserialize_struct("Options", NAMES, Options(HashMap::new()))
+    }
+}
+
+impl<'de> Visitor<'de> for Options {
+    type Value = Options;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("parameters")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, pairs: A) -> Result<Options, A::Error> {
+        HashMap::deserialize(MapAccessDeserializer::new(pairs)).map(Options)
+    }
+}
 
 impl Options {
     pub(super) fn get(&self, name: &str) -> Option<&str> {
@@ -54,7 +83,7 @@ pub(super) fn statements(headers: &HeaderMap, call: &Call) -> Result<Vec<Stateme
             "the body is no array: send a JSON array of statements, or SQL as text/plain",
         ));
     }
-    // This also refuses an integer that would be rounded to a float.
+    // This also refuses a number that a float would round.
     let list: Vec<Json> = call.json()?;
     if list.is_empty() {
         return Err(Failure::invalid("the array is empty: give at least one statement"));

@@ -24,7 +24,7 @@
 //! | `pretty` | indents the JSON |
 //! | `timeout_ms` | 5 seconds by default, and ten minutes for each command of a load |
 //!
-//! Other parameters of rqlite, such as `queue`, have no effect.
+//! Other parameters of rqlite, such as `queue`, have no effect. An unknown one is refused.
 
 mod input;
 mod output;
@@ -35,11 +35,11 @@ use std::time::Instant;
 
 use input::Options;
 use lovebird::serve::axum::Router;
-use lovebird::serve::axum::extract::{Query, State};
+use lovebird::serve::axum::extract::State;
 use lovebird::serve::axum::http::{HeaderMap, Method, StatusCode};
 use lovebird::serve::axum::response::Response;
 use lovebird::serve::axum::routing::{get, post};
-use lovebird::serve::{self, Call, Failure};
+use lovebird::serve::{self, Call, Failure, Parameters};
 use lovebird::{OnDisk, QueryError};
 use lovebird_sqlite::split_words;
 
@@ -61,7 +61,7 @@ pub fn routes() -> Router<App> {
 
 async fn execute(
     State(app): State<App>,
-    Query(options): Query<Options>,
+    Parameters(options): Parameters<Options>,
     headers: HeaderMap,
     call: Call,
 ) -> Result<Response, Failure> {
@@ -79,7 +79,7 @@ async fn execute(
 
 async fn query(
     State(app): State<App>,
-    Query(options): Query<Options>,
+    Parameters(options): Parameters<Options>,
     method: Method,
     headers: HeaderMap,
     call: Call,

@@ -7,6 +7,7 @@ mod json;
 mod mounts;
 mod security;
 mod settings;
+mod strictness;
 mod tenants;
 mod upgrade;
 

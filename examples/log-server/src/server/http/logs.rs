@@ -6,15 +6,14 @@ use futures_util::future::try_join_all;
 use lovebird::Read;
 use lovebird::security::Caller;
 use lovebird::serve::axum::extract::State;
-use lovebird::serve::axum::http::{StatusCode, Uri};
+use lovebird::serve::axum::http::StatusCode;
 use lovebird::serve::axum::{Extension, Json};
-use lovebird::serve::{App, Call, Failure};
+use lovebird::serve::{App, Call, Failure, Parameters};
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use tokio::task::block_in_place;
 
-use super::{Named, parameters, read};
+use super::{Named, read};
 use crate::catalog::{Catalog, Command, Kind, Limits, Log, Refusal};
 use crate::server::{Shared, schema, shards};
 
@@ -29,15 +28,14 @@ const BYTES: std::ops::RangeInclusive<u64> = 64 << 10..=1 << 50;
 
 /// The body of a `PUT`. What it leaves out stays as it is.
 #[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, expecting = "an object with shards, retention or schema")]
+#[serde(expecting = "an object with shards, retention or schema")]
 struct Settings {
     shards: Option<u32>,
     retention: Option<Limits>,
     schema: Option<Value>,
 }
 
-pub async fn put(named: Named, uri: Uri, call: Call) -> Result<(StatusCode, Json<Value>), Failure> {
-    parameters::<IgnoredAny>(&uri, &[])?;
+pub async fn put(named: Named, call: Call) -> Result<(StatusCode, Json<Value>), Failure> {
     let settings = Settings::of(&call)?;
     let schema =
         settings.schema.as_ref().map(|schema| block_in_place(|| schema::accept(schema))).transpose()?;
@@ -157,12 +155,15 @@ pub async fn list(
 
 /// With `generation`, a late or repeated request cannot delete a later log of the same name.
 #[derive(Deserialize)]
-struct Deletion {
+pub struct Deletion {
     generation: Option<u32>,
 }
 
-pub async fn delete(named: Named, uri: Uri, call: Call) -> Result<Json<Value>, Failure> {
-    let Deletion { generation } = parameters(&uri, &["generation"])?;
+pub async fn delete(
+    named: Named,
+    Parameters(Deletion { generation }): Parameters<Deletion>,
+    call: Call,
+) -> Result<Json<Value>, Failure> {
     let log = named.log(&call).await?;
     if generation.is_some_and(|generation| generation != log.id.generation) {
         let text = format!("nothing was deleted: {} has the generation {}", log.id.name, log.id.generation);

@@ -11,17 +11,16 @@ use std::sync::Arc;
 
 use lovebird::security::Caller;
 use lovebird::serve::axum::body::{Body, to_bytes};
-use lovebird::serve::axum::extract::{FromRequestParts, Path, Query};
-use lovebird::serve::axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use lovebird::serve::axum::extract::{FromRequestParts, Path, Query, Request};
+use lovebird::serve::axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
 use lovebird::serve::axum::http::request::Parts;
-use lovebird::serve::axum::http::{StatusCode, Uri};
-use lovebird::serve::axum::middleware::map_response;
+use lovebird::serve::axum::http::{HeaderValue, Method, StatusCode};
+use lovebird::serve::axum::middleware::{map_request, map_response};
 use lovebird::serve::axum::response::Response;
 use lovebird::serve::axum::routing::get;
 use lovebird::serve::axum::{Extension, Router};
 use lovebird::serve::{App, Call, Failure};
 use lovebird::{GroupClient, Read, Service};
-use serde::de::DeserializeOwned;
 
 use super::{Shared, tenants};
 use crate::catalog::{Catalog, Kind, Log, Refusal, check_name};
@@ -42,7 +41,29 @@ pub(super) fn routes(shared: Arc<Shared>) -> Router<App<Catalog>> {
         .merge(tables.layer(Extension(Kind::Table)))
         .route("/pipelines", get(pipelines::list))
         .layer(Extension(shared))
+        .layer(map_request(refuse_unused))
         .layer(map_response(with_line_break))
+}
+
+/// Refuses what a caller may expect to work, but no route of this server looks at.
+async fn refuse_unused(request: Request) -> Result<Request, Failure> {
+    // A `Call` takes these parameters.
+    const UNUSED: [&str; 6] = ["read", "at-least", "at_least", "at", "group", "key"];
+    let Query(given) = Query::<BTreeMap<String, String>>::try_from_uri(request.uri()).unwrap_or_default();
+    if let Some(name) = UNUSED.iter().find(|name| given.contains_key(**name)) {
+        return Err(Failure::invalid(format!(
+            "unknown parameter `{name}`: all reads are linearizable, a reader chooses with `shard` and `from`, and a writer with `key-field`"
+        )));
+    }
+    // Nothing here has an ETag, so only `*` can match. A deletion needs its target in any case.
+    let is_met = |tag: &HeaderValue| tag == "*" && request.method() == Method::DELETE;
+    let has_condition = request.headers().contains_key(IF_NONE_MATCH)
+        || !request.headers().get_all(IF_MATCH).iter().all(is_met);
+    if has_condition && !request.method().is_safe() {
+        let text = "nothing was changed: this server has no ETags for If-Match or If-None-Match. A DELETE takes ?generation=";
+        return Err(Failure::new(StatusCode::PRECONDITION_FAILED, text));
+    }
+    Ok(request)
 }
 
 /// Ends a JSON answer with a line break. In a terminal, the next prompt would otherwise follow in the same line.
@@ -127,22 +148,6 @@ impl Named {
         let shards = self.app.node().lazy_groups::<S>(&log.id.groups()).with_timeout(call.time_left());
         Ok(shards.connected().await?.with_timeout(call.time_left()))
     }
-}
-
-/// Reads the parameters of a URL. A misspelled one is refused, because the request would otherwise do something else.
-fn parameters<T: DeserializeOwned>(uri: &Uri, known: &[&str]) -> Result<T, Failure> {
-    let invalid = |reason: String| {
-        Failure::invalid(reason.replace("Failed to deserialize query string", "invalid parameter"))
-    };
-    let Query(all) =
-        Query::<Vec<(String, String)>>::try_from_uri(uri).map_err(|it| invalid(it.body_text()))?;
-    if let Some((name, _)) =
-        all.iter().find(|(name, _)| name != "timeout_ms" && !known.contains(&name.as_str()))
-    {
-        let known = [known, &["timeout_ms"]].concat().join(", ");
-        return Err(Failure::invalid(format!("unknown parameter {name:.50?}: this route takes {known}")));
-    }
-    Query::try_from_uri(uri).map(|Query(parameters)| parameters).map_err(|it| invalid(it.body_text()))
 }
 
 impl From<Refusal> for Failure {

@@ -3,19 +3,19 @@
 use std::ops::Bound;
 
 use lovebird::serve::axum::Json;
-use lovebird::serve::axum::http::{StatusCode, Uri};
-use lovebird::serve::{Call, Failure};
+use lovebird::serve::axum::http::StatusCode;
+use lovebird::serve::{Call, Failure, Parameters};
 use lovebird::tables::{Row, TableClient};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Named, parameters};
+use super::Named;
 use crate::server::record::{Key, Table};
 
 const PAGE_ROWS_MAX: u32 = 1000;
 
 #[derive(Deserialize)]
-struct Paging {
+pub struct Paging {
     after: Option<String>,
     limit: Option<u32>,
 }
@@ -37,8 +37,11 @@ pub async fn one(named: Named, call: Call) -> Result<Json<Value>, Failure> {
 }
 
 /// One page, in the order of the keys. The page after the last row is empty.
-pub async fn page(named: Named, uri: Uri, call: Call) -> Result<Json<Value>, Failure> {
-    let Paging { after, limit } = parameters(&uri, &["after", "limit"])?;
+pub async fn page(
+    named: Named,
+    Parameters(Paging { after, limit }): Parameters<Paging>,
+    call: Call,
+) -> Result<Json<Value>, Failure> {
     let limit = limit.unwrap_or(PAGE_ROWS_MAX);
     if !(1..=PAGE_ROWS_MAX).contains(&limit) {
         return Err(Failure::invalid(format!("invalid limit {limit}: expected 1 to {PAGE_ROWS_MAX}")));

@@ -2,14 +2,14 @@
 
 use jsonschema::Validator;
 use lovebird::serve::axum::Json;
-use lovebird::serve::axum::http::{StatusCode, Uri};
-use lovebird::serve::{Call, Failure, Imported};
+use lovebird::serve::axum::http::StatusCode;
+use lovebird::serve::{Call, Failure, Imported, Parameters};
 use lovebird::tables::Step;
 use lovebird::{Keyed, Service};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Named, or_deleted, parameters};
+use super::{Named, or_deleted};
 use crate::catalog::{Kind, Log};
 use crate::server::record::{Key, Record, Table, Topic};
 use crate::server::schema;
@@ -17,18 +17,15 @@ use crate::server::schema;
 const KEY_BYTES_MAX: usize = 1024;
 const DEPTH_MAX: usize = 64;
 
-/// serde_json would replace an object that has this key by the key's value.
-const RESERVED_TEXT: &str = r#""$serde_json::private::RawValue""#;
-
 #[derive(Deserialize)]
-struct Parameters {
+pub struct Options {
     /// With this, each line is a value, and has its key in this field.
     #[serde(rename = "key-field")]
     key_field: Option<String>,
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields, expecting = "an object with `key` and `value`")]
+#[serde(expecting = "an object with `key` and `value`")]
 struct Line {
     key: Value,
     // Without this attribute, a missing value would count as null, and delete a row.
@@ -44,8 +41,11 @@ struct Intake<'a> {
     key_field: Option<String>,
 }
 
-pub async fn write(named: Named, uri: Uri, call: Call) -> Result<Json<Value>, Failure> {
-    let Parameters { key_field } = parameters(&uri, &["key-field"])?;
+pub async fn write(
+    named: Named,
+    Parameters(Options { key_field }): Parameters<Options>,
+    call: Call,
+) -> Result<Json<Value>, Failure> {
     let log = named.log(&call).await?;
     if let Some(source) = &log.source {
         let text = format!(
@@ -53,7 +53,6 @@ pub async fn write(named: Named, uri: Uri, call: Call) -> Result<Json<Value>, Fa
         );
         return Err(Failure::new(StatusCode::CONFLICT, text));
     }
-    refuse_reserved_text(call.body())?;
     let validator =
         log.schema.as_ref().map(|text| named.shared.schemas.validator(&named.name, text)).transpose()?;
     let intake = Intake { named: &named, log: &log, validator: validator.as_deref(), key_field };
@@ -123,12 +122,6 @@ fn is_deeper(value: &Value, levels: usize) -> bool {
         Value::Object(fields) => levels == 0 || fields.values().any(|field| is_deeper(field, levels - 1)),
         _ => false,
     }
-}
-
-fn refuse_reserved_text(body: &[u8]) -> Result<(), Failure> {
-    let Some(at) = memchr::memmem::find(body, RESERVED_TEXT.as_bytes()) else { return Ok(()) };
-    let failure = Failure::invalid(format!("the text {RESERVED_TEXT} is reserved"));
-    Err(failure.with("line", body[..at].split(|byte| *byte == b'\n').count()))
 }
 
 /// Adds a hint at the usual cause to two common parse errors. The parser itself only says what it did not expect.

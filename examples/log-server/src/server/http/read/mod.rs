@@ -9,16 +9,15 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use futures_util::stream::{self, Stream, StreamExt};
 use lovebird::Read;
+use lovebird::embed::json_line;
 use lovebird::serve::axum::body::Body;
-use lovebird::serve::axum::http::Uri;
 use lovebird::serve::axum::response::{IntoResponse, Response};
-use lovebird::serve::{Call, Failure};
+use lovebird::serve::{Call, Failure, Parameters};
 use lovebird::tables::Query;
-use serde::Deserialize;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::{Named, or_deleted, parameters};
+use super::{Named, or_deleted};
 use crate::catalog::{Kind, Log};
 use crate::server::record::{Table, Topic};
 use shard::ShardReader;
@@ -33,15 +32,19 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 const LINES_AT_ONCE: usize = 64;
 
 #[derive(Deserialize)]
-struct Parameters {
+pub struct Options {
     shard: Option<u32>,
     from: Option<String>,
     follow: Option<String>,
     limit: Option<usize>,
 }
 
-pub async fn read(named: Named, uri: Uri, call: Call) -> Result<Response, Failure> {
-    let Parameters { shard, from, follow, limit } = parameters(&uri, &["shard", "from", "follow", "limit"])?;
+pub async fn read(
+    named: Named,
+    Parameters(options): Parameters<Options>,
+    call: Call,
+) -> Result<Response, Failure> {
+    let Options { shard, from, follow, limit } = options;
     let follows = match follow.as_deref() {
         None | Some("false" | "0") => false,
         Some("" | "true" | "1") => true,
@@ -75,6 +78,11 @@ pub async fn read(named: Named, uri: Uri, call: Call) -> Result<Response, Failur
         .into_response())
 }
 
+fn line_of(value: &impl Serialize) -> Vec<u8> {
+    let json = serde_json::to_string(value).expect("a JSON value has its JSON");
+    (json_line(json) + "\n").into_bytes()
+}
+
 /// Joins the lines that are ready. The first failure becomes the last line.
 fn pieces(lines: impl Stream<Item = Result<Vec<u8>, Failure>> + Unpin) -> impl Stream<Item = Vec<u8>> {
     stream::unfold(Some(lines.ready_chunks(LINES_AT_ONCE)), |chunks| async move {
@@ -88,7 +96,7 @@ fn pieces(lines: impl Stream<Item = Result<Vec<u8>, Failure>> + Unpin) -> impl S
                 Ok(line) => piece.extend(line),
                 Err(failure) => {
                     let status = failure.status().as_u16();
-                    piece.extend(format!("{}\n", json!(failure.with("status", status))).bytes());
+                    piece.extend(line_of(&failure.with("status", status)));
                     return Some((piece, None));
                 }
             }

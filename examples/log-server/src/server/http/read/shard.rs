@@ -17,7 +17,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::start::{Start, next_after};
-use super::{Named, last_index};
+use super::{Named, last_index, line_of};
 use crate::catalog::{Kind, Log};
 use crate::server::http::or_deleted;
 use crate::server::record::{Key, Table, Topic};
@@ -174,9 +174,7 @@ impl ShardReader {
         let time_ms = time.map(|time| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis());
         let line =
             Line { shard: self.shard, offset, time_ms, key, value, next: next_after(offset, position) };
-        let mut json = serde_json::to_vec(&line).expect("a JSON value has its JSON");
-        json.push(b'\n');
-        self.ready.push_back(json);
+        self.ready.push_back(line_of(&line));
     }
 
     /// Rewords a subscription's error for an HTTP client, because the library's message gives advice for a Rust caller.
