@@ -126,23 +126,25 @@ fn a_body_is_read_as_people_save_it_and_a_bad_item_is_named() {
 #[test]
 fn a_key_belongs_to_the_items_and_not_to_their_spelling() {
     let cluster = market();
-    let append = |body: &str| post(&cluster, 1, "/topics/orders/batch", "one", body);
-    let first = append(r#"[{"item":"tea","count":1,"a":[1,2],"b":3},{"item":"a b","count":2}]"#);
+    let append = |body: &str| post(&cluster, 1, "/tables/prices/batch", "one", body);
+    let put = |key: &str, value: &str| format!(r#"{{"put":{{"key":"{key}","value":{value}}}}}"#);
+    let value = r#"{"count":1,"a":[1,2],"b":3}"#;
+    let tea = put("tea", value);
+    let second = put("a b", "2");
+    let first = append(&format!("[{tea},{second}]"));
     assert_eq!(first.0, 200);
-    assert_eq!(
-        append("{\"b\":3, \"a\":[1, 2], \"count\":1, \"item\":\"tea\"}\r\n{\"count\":2,\"item\":\"a b\"}\n"),
-        first
-    );
-    let escaped = r#"[{"item":"t\u0065a","count":1,"a":[1,2],"b":3},{"item":"a b","count":2}]"#;
-    assert_eq!(post(&cluster, 1, "/topics/orders/batch?keep_replies=true", "one", escaped), first);
+    let reordered = r#"{"put":{"value":{"b":3, "a":[1, 2], "count":1}, "key":"tea"}}"#;
+    assert_eq!(append(&format!("{reordered}\r\n{second}\n")), first);
+    let escaped = format!("[{},{second}]", put(r"t\u0065a", value));
+    assert_eq!(post(&cluster, 1, "/tables/prices/batch?keep_replies=true", "one", &escaped), first);
     for other in [
-        r#"[{"item":"tea","count":1,"a":[2,1],"b":3},{"item":"a b","count":2}]"#,
-        r#"[{"item":"tea","count":3,"a":[1,2],"b":1},{"item":"a b","count":2}]"#,
-        r#"[{"item":"tea","count":1,"a":[1,2],"b":3},{"item":"ab","count":2}]"#,
-        r#"[{"item":"a b","count":2},{"item":"tea","count":1,"a":[1,2],"b":3}]"#,
-        r#"[{"item":"tea","count":1,"a":[1,2],"b":3}]"#,
+        format!("[{},{second}]", put("tea", r#"{"count":1,"a":[2,1],"b":3}"#)),
+        format!("[{},{second}]", put("tea", r#"{"count":3,"a":[1,2],"b":1}"#)),
+        format!("[{tea},{}]", put("ab", "2")),
+        format!("[{second},{tea}]"),
+        format!("[{tea}]"),
     ] {
-        let (status, answer) = append(other);
+        let (status, answer) = append(&other);
         assert_eq!((status, &answer["outcome"]), (422, &json!("not-committed")), "{other}: {answer}");
     }
 
