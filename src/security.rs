@@ -62,6 +62,7 @@ use lovebird_core::format::identity::NodeId;
 use tokio::net::TcpListener;
 
 pub use lovebird_core::ports::access::{Action, Caller, CallerRole, Denied, default_rules};
+pub use lovebird_core::ports::secret::Secret;
 pub use lovebird_core::ports::tenants::{Target, Tenants};
 pub use lovebird_transport::{Identities, Tls, TlsError, certificate_uri};
 

@@ -45,6 +45,8 @@ pub use delivery::registry::{Kind, Mode, Start};
 pub use delivery::status::{FeedStatus, GroupProgress};
 pub use delivery::view::{View, ViewBehind};
 #[doc(hidden)]
+pub use lovebird_core::ports::secret::Secret;
+#[doc(hidden)]
 pub use lovebird_core::service::Service;
 pub use operations::live::LiveFeeds;
 pub use operations::operators::FeedOperator;

@@ -220,6 +220,13 @@ impl<S: Service> NodeBuilder<S> {
         self
     }
 
+    /// Lets web pages from these origins, such as `https://shop.example`, write through the HTTP server of `NodeHandle::serve` or of
+    /// the module `serve`. On loopback, that server then also answers to their host names. This adds no headers for CORS.
+    pub fn trusted_origins(mut self, origins: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.settings.access.trusted_origins.extend(origins.into_iter().map(Into::into));
+        self
+    }
+
     /// Replaces [`default_rules`](crate::security::default_rules), which decide what clients and operators may do. Give all nodes the same
     /// rules, because only the first node on the way checks a request. [`crate::security`] has an example.
     ///

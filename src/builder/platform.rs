@@ -28,6 +28,8 @@ pub(super) struct Access {
     pub(super) tls: Option<Tls>,
     pub(super) is_insecure: bool,
     pub(super) rules: Option<Authorizer>,
+    /// The sites whose web pages may use the node's HTTP server.
+    pub(super) trusted_origins: Vec<String>,
 }
 
 impl Access {

@@ -64,10 +64,16 @@ impl Settings {
         self.access.security()
     }
 
+    #[cfg(any(feature = "axum", feature = "serve"))]
+    pub(crate) fn trusted_origins(&self) -> &[String] {
+        &self.access.trusted_origins
+    }
+
     /// Starts the node in a task of its own. If the caller drops the future, that task shuts the node down.
     /// The node waits for its cluster only while `wanted` lives.
     pub(crate) fn start(self, wanted: Weak<()>) -> BoxFuture<'static, Result<AnyNode, StartError>> {
         Box::pin(async move {
+            tracing::fall_back_to_stderr();
             self.unfit.iter().for_each(|reason| report_unfit(reason));
             warn_on_windows();
             let (done, started) = oneshot::channel();
@@ -122,15 +128,12 @@ impl Settings {
     }
 }
 
-/// Warns once for the whole process, even in a program without logs.
+/// Warns once for the whole process.
 fn warn_on_windows() {
     const WARNING: &str = "durability is untested on Windows: use this node only for development";
     static WARNED: std::sync::Once = std::sync::Once::new();
     if cfg!(windows) {
-        WARNED.call_once(|| match tracing::enabled!(tracing::Level::WARN) {
-            true => tracing::warn!("{WARNING}"),
-            false => eprintln!("lovebird: {WARNING}"),
-        });
+        WARNED.call_once(|| tracing::warn!("{WARNING}"));
     }
 }
 

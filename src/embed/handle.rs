@@ -35,6 +35,8 @@ pub(super) struct Start {
     pub(super) port: Option<lovebird_transport::SharedPort>,
     #[cfg(feature = "axum")]
     pub(super) security: lovebird_transport::Security,
+    #[cfg(feature = "axum")]
+    pub(super) trusted_origins: Vec<String>,
     /// The node waits for its cluster while this lives.
     wanted: Mutex<Option<Arc<()>>>,
     /// Whether the node joins automatically, and has not [arrived](arrival) yet.
@@ -89,6 +91,8 @@ impl Start {
             port: settings.shared_port(),
             #[cfg(feature = "axum")]
             security: settings.security(),
+            #[cfg(feature = "axum")]
+            trusted_origins: settings.trusted_origins().to_vec(),
             is_joining: settings.joins_automatically().into(),
             outcome: settings
                 .start(Arc::downgrade(&wanted))

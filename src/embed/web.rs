@@ -17,6 +17,9 @@ impl<S> NodeHandle<S> {
     /// node's certificate. Your callers need no certificate, so protecting your routes is up to you. The server reloads the three files
     /// within a few seconds after they have changed. Handlers can extract `ConnectInfo<SocketAddr>`.
     ///
+    /// Without TLS on loopback, the server refuses a request for a foreign host name, and a write of another site's web page, with the
+    /// status 403. [`NodeBuilder::trusted_origins`](crate::NodeBuilder::trusted_origins) names your own sites.
+    ///
     /// During a stop, the other nodes still reach this one. A new request of your own callers gets the status 503.
     ///
     /// Connections may take half of the files that the process can open. Beyond that, only nodes with a certificate get one.
@@ -30,7 +33,13 @@ impl<S> NodeHandle<S> {
         stop: impl Future + Send,
     ) -> Result<(), RunError> {
         let port = self.start.port.clone().unwrap_or_default();
-        let server = WebServer::new(listener, routes, port, self.start.security.clone());
+        let server = WebServer::new(
+            listener,
+            routes,
+            port,
+            self.start.security.clone(),
+            self.start.trusted_origins.clone(),
+        );
         let (program_requests, mut open) = mpsc::channel(1);
         let finished = async move { _ = open.recv().await };
         let start = self.start.clone();

@@ -5,16 +5,17 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use axum::extract::Request;
 use axum::http::{Method, StatusCode};
 use lovebird_core::ports::access::{Authorizer, Rejection};
+use lovebird_transport::web_pages::WebPages;
 
-use super::Failure;
-use super::origins::Origins;
+use super::listener::Visitor;
+use super::{Failure, origins};
 use crate::security::{Action, Caller, CallerRole, Denied, Target, Tenants};
 
 #[derive(Clone)]
 pub(super) struct Access {
     pub(super) rules: Authorizer,
     pub(super) tenants: Option<Tenants>,
-    pub(super) origins: Origins,
+    pub(super) pages: WebPages,
     /// The name of the server's own service.
     pub(super) service: String,
     /// Whether that service has no routes. The program's routes then apply the rules for tenants themselves.
@@ -29,14 +30,16 @@ pub(super) struct Access {
 
 impl Access {
     /// Adds the caller to the request, or refuses it.
-    pub(super) fn check(&self, caller: Result<Caller, String>, request: &mut Request) -> Result<(), Failure> {
+    pub(super) fn check(&self, visitor: &Visitor, request: &mut Request) -> Result<(), Failure> {
+        self.pages.check(request, visitor.is_plain).map_err(origins::refusal)?;
         let path = request.uri().path();
         // The probes of load balancers and of Kubernetes have no certificate.
         if matches!(path, "/health" | "/ready") || self.probe_paths.contains(&path) {
             return Ok(());
         }
-        self.origins.check(request)?;
-        let caller = caller
+        let caller = visitor
+            .caller
+            .clone()
             .map_err(|reason| Failure::refusal(StatusCode::FORBIDDEN, Rejection::Certificate, reason))?;
         let method = request.method();
         let reads_document =

@@ -4,12 +4,13 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use clap::parser::ValueSource;
-use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 
-use super::flags::{GroupFlags, LeaderZoneFlag, NodeFlags, RecommendedFlag, ZoneFlag};
+use super::flags::{GroupFlags, NodeFlags, RecommendedFlag};
+use super::inherited::Inherited;
 use super::init::{AutoJoinFlag, InitFlags};
-use super::kafka::KafkaFlags;
 use super::launcher::Launcher;
+use super::mistakes::{refuse, without_values};
 use super::origins::OriginFlag;
 use super::reshape::ReshapeFlags;
 use super::variables::{Variables, variable};
@@ -48,8 +49,8 @@ impl Mode {
 impl CommandLine {
     /// Reads the server's flags and your own. `name` is the default of `--cluster`. After `--help`, `init` or a mistake, this ends the process.
     ///
-    /// Your flags need long names. They get variables, too, and the three local nodes inherit them. The debugger takes them only from
-    /// their variables.
+    /// Your flags need long names that the server's own do not have. They get variables, too, and the three local nodes inherit them. The
+    /// debugger takes them only from their variables. Give a flag with a password or a token the type [`Secret`](crate::security::Secret).
     pub fn parse<F: Args>(name: &str) -> (CommandLine, F) {
         CommandLine::parse_with_port(name, 7001)
     }
@@ -97,7 +98,7 @@ impl CommandLine {
 }
 
 fn flags<F: FromArgMatches>(matches: &ArgMatches) -> F {
-    F::from_arg_matches(matches).unwrap_or_else(|error| error.exit())
+    F::from_arg_matches(matches).unwrap_or_else(|error| without_values(error).exit())
 }
 
 fn read(
@@ -106,35 +107,32 @@ fn read(
     own: fn(Command) -> Command,
     defaults: &[(&'static str, &'static str)],
 ) -> (CommandLine, ArgMatches) {
-    // A program that has one of these flags for a purpose of its own keeps it, and gets no Kafka port.
-    let has_kafka = !overlap(&own(Command::new(name)), &KafkaFlags::augment_args(Command::new(name)));
-    let further = |command| own(if has_kafka { KafkaFlags::augment_args(command) } else { command });
-    let kafka = |matches: &ArgMatches| if has_kafka { flags(matches) } else { KafkaFlags::default() };
-    // The same goes for `--auto-join`, `--zone`, `--leader-zone`, `--trusted-origin`, `--recommended`, and the flags of `reshape`.
-    let has_zone = !overlap(&own(Command::new(name)), &ZoneFlag::augment_args(Command::new(name)));
-    let has_leader_zone =
-        !overlap(&own(Command::new(name)), &LeaderZoneFlag::augment_args(Command::new(name)));
-    let has_origins = !overlap(&own(Command::new(name)), &OriginFlag::augment_args(Command::new(name)));
-    let has_recommended =
-        !overlap(&own(Command::new(name)), &RecommendedFlag::augment_args(Command::new(name)));
+    let mut arguments: Vec<OsString> = std::env::args_os().collect();
+    let is_reshape = arguments.get(1).is_some_and(|first| first == "reshape");
+    let own_flags = own(Command::new(name));
     // Adds the flags that the launcher passes on to its nodes.
-    let with_shared = |command| {
-        let command = if has_origins { OriginFlag::augment_args(command) } else { command };
-        if has_recommended { RecommendedFlag::augment_args(command) } else { command }
-    };
+    let with_shared = |command| RecommendedFlag::augment_args(OriginFlag::augment_args(command));
+    let launcher = with_shared(Launcher::augment_args(Command::new(name)));
+    let node = RecommendedFlag::augment_args(NodeFlags::augment_args(Command::new("node")));
+    let node = AutoJoinFlag::augment_args(node);
     let reshape = ReshapeFlags::augment_args(Command::new("reshape"));
-    let reshape = (!overlap(&own(Command::new(name)), &reshape)).then(|| {
+    // A clash with a flag of `reshape` stops only that command.
+    for ours in [&node, &launcher].into_iter().chain(is_reshape.then_some(&reshape)) {
+        if let Some(flag) = clash(&own_flags, ours) {
+            refuse(&format!(
+                "the program's own flag --{} has the name or the field of one of the server's: rename it in the program",
+                flag.get_long().unwrap_or(flag.get_id().as_str())
+            ));
+        }
+    }
+    let reshape = clash(&own_flags, &reshape).is_none().then(|| {
         own(reshape).mut_arg("cluster", |flag| flag.default_value(name)).about(
             "Moves the data of a running cluster into the store and the number of shards of this program. Writes stop until it is done",
         )
     });
-    let has_auto_join = !overlap(&own(Command::new(name)), &AutoJoinFlag::augment_args(Command::new(name)));
     let init = InitFlags::augment_args(Command::new("init"))
         .about("Lets nodes that run with --auto-join form a new cluster. Run it once, on the first node");
-    let node = with_shared(NodeFlags::augment_args(Command::new("node")));
-    let node = if has_zone { ZoneFlag::augment_args(node) } else { node };
-    let node = if has_leader_zone { LeaderZoneFlag::augment_args(node) } else { node };
-    let node = further(if has_auto_join { AutoJoinFlag::augment_args(node) } else { node })
+    let node = own(node)
         .mut_arg("cluster", |flag| flag.default_value(name))
         .about("Runs one node")
         .after_help(VARIABLES);
@@ -143,7 +141,7 @@ fn read(
         let id = flag.unwrap_or_else(|| panic!("a node has no flag --{long}")).get_id().clone();
         node.mut_arg(id, |flag| flag.default_value(value))
     });
-    let whole = further(with_shared(Launcher::augment_args(Command::new(name))))
+    let whole = own(launcher)
         .mut_arg("raft_port", |flag| flag.default_value(&*raft_port.to_string().leak()))
         .about("A replicated service. Without a command, starts three nodes on this machine")
         .after_help("`history --help` explains the debugger for past states.")
@@ -154,10 +152,10 @@ fn read(
         .subcommands(reshape);
     let inherited = own(GroupFlags::augment_args(Command::new(name)));
 
-    let mut arguments: Vec<OsString> = std::env::args_os().collect();
     match arguments.get(1) {
         None if node.get_arguments().any(|flag| variable(flag).is_some()) => arguments.push("node".into()),
         Some(first) if first == "history" => arguments.truncate(1),
+        Some(first) if first == "node" => arguments.extend(Inherited::received()),
         _ => {}
     }
     let command = match arguments.get(1).and_then(|first| first.to_str()) {
@@ -166,9 +164,14 @@ fn read(
         // The variables of a node name its own data and certificate, so only those that describe the service count.
         _ => &inherited,
     };
-    let mut variables = Variables::add(command, &own(Command::new(name)), &mut arguments);
-    let is_reshape = arguments.get(1).is_some_and(|first| first == "reshape");
-    variables.warn_of_unknown(if is_reshape { &node } else { command }, &node);
+    // The help needs no variable, and shows what to write in place of a wrong one.
+    let wants_help = arguments.get(1).is_some_and(|first| first == "help")
+        || arguments.iter().any(|argument| argument == "--help");
+    let mut variables = Variables::default();
+    if !wants_help {
+        variables = Variables::add(command, &own_flags, &mut arguments);
+        variables.check_names(if is_reshape { &node } else { command }, &node);
+    }
     let Variables { used, warnings } = variables;
     let command_line = |mode| CommandLine { name: name.to_owned(), mode, warnings: warnings.clone() };
     let mut matches = whole.try_get_matches_from(arguments).unwrap_or_else(|error| {
@@ -176,7 +179,7 @@ fn read(
         if error.use_stderr() && !used.is_empty() {
             eprintln!("These variables count as flags: {}", used.join(", "));
         }
-        error.exit()
+        without_values(error).exit()
     });
     if let Some(matches) = matches.subcommand_matches("init") {
         flags::<InitFlags>(matches).run(name);
@@ -186,45 +189,21 @@ fn read(
             return (command_line(Mode::Reshape(Box::new(flags(&matches)))), matches);
         }
         let mut node: NodeFlags = flags(&matches);
-        node.kafka = kafka(&matches);
-        node.joins_automatically = has_auto_join && flags::<AutoJoinFlag>(&matches).auto_join;
-        node.is_recommended = has_recommended && flags::<RecommendedFlag>(&matches).recommended;
+        node.joins_automatically = flags::<AutoJoinFlag>(&matches).auto_join;
+        node.is_recommended = flags::<RecommendedFlag>(&matches).recommended;
         node.has_key_expiry = matches.value_source("key_expiry_ms") == Some(ValueSource::CommandLine);
-        node.zone_name = has_zone.then(|| flags::<ZoneFlag>(&matches).zone).flatten();
-        node.leader_zone_name =
-            has_leader_zone.then(|| flags::<LeaderZoneFlag>(&matches).leader_zone).flatten();
-        if has_origins {
-            node.origins = flags::<OriginFlag>(&matches).trusted_origin;
-        }
         return (command_line(Mode::Node(Box::new(node))), matches);
     }
     let mut launcher: Launcher = flags(&matches);
-    (launcher.cluster, launcher.kafka) = (name, kafka(&matches));
-    launcher.inherited =
-        with_shared(inherited).get_arguments().flat_map(|flag| as_given(flag, &matches)).collect();
+    launcher.cluster = name;
+    launcher.inherited = Inherited::of(&with_shared(inherited), &own_flags, &used, &matches);
     launcher.variables = node.get_arguments().filter_map(variable).map(|(name, _)| name).collect();
     (command_line(Mode::Launcher(Box::new(launcher))), matches)
 }
 
-/// Whether two commands have a flag of the same name.
-fn overlap(one: &Command, other: &Command) -> bool {
+/// The first of the program's flags that has the name or the id of one of ours.
+fn clash<'a>(own: &'a Command, ours: &Command) -> Option<&'a Arg> {
     let is_same =
         |one: &Arg, other: &Arg| one.get_id() == other.get_id() || one.get_long() == other.get_long();
-    one.get_arguments().any(|one| other.get_arguments().any(|other| is_same(one, other)))
-}
-
-/// The arguments that give another process the same flag.
-fn as_given(flag: &Arg, matches: &ArgMatches) -> Vec<String> {
-    let (id, long) = (flag.get_id().as_str(), format!("--{}", flag.get_long().unwrap_or_default()));
-    match flag.get_action() {
-        _ if matches.value_source(id) != Some(ValueSource::CommandLine) => Vec::new(),
-        ArgAction::Set | ArgAction::Append => matches
-            .get_raw(id)
-            .into_iter()
-            .flatten()
-            .map(|value| format!("{long}={}", value.display()))
-            .collect(),
-        ArgAction::Count => vec![long; matches.get_count(id).into()],
-        _ => vec![long],
-    }
+    own.get_arguments().find(|flag| ours.get_arguments().any(|other| is_same(flag, other)))
 }

@@ -11,6 +11,7 @@ use super::Outcome;
 use super::discovery::DnsFlags;
 use super::failed_records::FailedRecordFlags;
 use super::kafka::KafkaFlags;
+use super::origins::OriginFlag;
 use crate::clients::ClientOptions;
 use crate::security::Identities;
 use crate::settings::Config;
@@ -71,8 +72,8 @@ pub(super) struct NodeFlags {
     /// reach that address can then read and destroy the data.
     #[arg(long)]
     insecure: bool,
-    /// Accept requests without TLS on the --http address, even if it is not loopback. Anybody who can reach
-    /// that address can then read and change the data.
+    /// Accept requests without TLS on the --http address, even if it is not loopback, or if the node has a
+    /// certificate. Anybody who can reach that address can then read and change the data.
     #[arg(long)]
     pub(super) insecure_http: bool,
     /// Maximum size of an HTTP request body, in bytes.
@@ -139,7 +140,7 @@ pub(super) struct NodeFlags {
     /// launcher is killed.
     #[arg(long, hide = true)]
     pub(super) until_stdin_ends: bool,
-    #[arg(skip)]
+    #[command(flatten)]
     pub(super) kafka: KafkaFlags,
     #[arg(skip)]
     pub(super) joins_automatically: bool,
@@ -148,12 +149,16 @@ pub(super) struct NodeFlags {
     /// Whether `key_expiry_ms` was given, and is not just the default.
     #[arg(skip)]
     pub(super) has_key_expiry: bool,
-    #[arg(skip)]
-    pub(super) zone_name: Option<String>,
-    #[arg(skip)]
-    pub(super) leader_zone_name: Option<String>,
-    #[arg(skip)]
-    pub(super) origins: Vec<String>,
+    #[command(flatten)]
+    pub(super) origins: OriginFlag,
+    /// The zone of this node, such as its availability zone or its rack. The cluster spreads the replicas of
+    /// each shard over the zones. Give this option to all nodes.
+    #[arg(long, value_name = "NAME")]
+    zone: Option<String>,
+    /// Keep the leaders in this zone while it has healthy nodes. Choose the zone nearest to the callers. Give all
+    /// nodes the same value, and each its own --zone.
+    #[arg(long, value_name = "NAME")]
+    leader_zone: Option<String>,
 }
 
 #[derive(Args, Clone, Copy)]
@@ -166,22 +171,6 @@ pub(super) struct GroupFlags {
     /// no effect on shards that already exist.
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     pub(super) replicas: Option<u32>,
-}
-
-#[derive(Args)]
-pub(super) struct ZoneFlag {
-    /// The zone of this node, such as its availability zone or its rack. The cluster spreads the replicas of
-    /// each shard over the zones. Give this option to all nodes.
-    #[arg(long, value_name = "NAME")]
-    pub(super) zone: Option<String>,
-}
-
-#[derive(Args)]
-pub(super) struct LeaderZoneFlag {
-    /// Keep the leaders in this zone while it has healthy nodes. Choose the zone nearest to the callers. Give all
-    /// nodes the same value, and each its own --zone.
-    #[arg(long, value_name = "NAME")]
-    pub(super) leader_zone: Option<String>,
 }
 
 #[derive(Args)]
@@ -198,12 +187,12 @@ fn millis(time: Duration) -> u64 {
 
 fn peer(text: &str) -> Result<(NodeId, String), String> {
     let (id, address) = text.split_once('=').ok_or("expected ID=HOST:PORT, such as 1=127.0.0.1:7001")?;
-    let id = id.parse().map_err(|_| format!("invalid peer id {id:?}: expected a number"))?;
+    let id = id.parse().map_err(|_| "expected a number as the id")?;
     if address.contains(|c: char| c.is_whitespace() || "=,;/\"'".contains(c)) {
         return Err("expected one ID=HOST:PORT: repeat the flag, or put commas into its variable".to_owned());
     }
     if address.rsplit_once(':').is_none_or(|(host, port)| host.is_empty() || port.parse::<u16>().is_err()) {
-        return Err(format!("invalid peer address {address:?}: expected HOST:PORT, such as 127.0.0.1:7001"));
+        return Err("expected HOST:PORT as the address, such as 127.0.0.1:7001".to_owned());
     }
     Ok((id, address.to_owned()))
 }
@@ -318,10 +307,10 @@ impl NodeFlags {
         if self.insecure {
             builder = builder.insecure();
         }
-        if let Some(zone) = &self.zone_name {
+        if let Some(zone) = &self.zone {
             builder = builder.zone(zone);
         }
-        if let Some(zone) = &self.leader_zone_name {
+        if let Some(zone) = &self.leader_zone {
             builder = builder.leader_zone(zone);
         }
         if let Some(count) = self.groups.replicas {

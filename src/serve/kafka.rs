@@ -19,7 +19,7 @@ pub(super) fn add_events<S: Service, E: Data>(port: Port, groups: &str, topic: S
     port.topic(events::<S, E>(groups).named(topic))
 }
 
-#[derive(Args, Default)]
+#[derive(Args)]
 #[group(skip)]
 pub(super) struct KafkaFlags {
     /// Address on which this node listens for Kafka consumers. If you run three local nodes, they use this

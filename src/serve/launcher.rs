@@ -18,8 +18,10 @@ use tokio::time::{sleep, timeout};
 
 use super::Outcome;
 use super::flags::GroupFlags;
+use super::inherited::Inherited;
 use super::kafka::KafkaFlags;
 use super::signals::shutdown_signal;
+use super::variables::FROM_LAUNCHER;
 use crate::Client;
 use crate::services::NoService;
 
@@ -46,16 +48,16 @@ pub(super) struct Launcher {
     /// a Lovebird data directory.
     #[arg(long)]
     fresh: bool,
-    #[arg(skip)]
+    #[command(flatten)]
     pub(super) kafka: KafkaFlags,
     #[arg(skip)]
     pub(super) cluster: &'static str,
     /// The names of the program's other groups.
     #[arg(skip)]
     pub(super) other_names: Vec<String>,
-    /// Further arguments of the nodes.
+    /// Further flags of the nodes.
     #[arg(skip)]
-    pub(super) inherited: Vec<String>,
+    pub(super) inherited: Inherited,
     /// Variables that are meant for a single node, and that these three must not see.
     #[arg(skip)]
     pub(super) variables: Vec<String>,
@@ -90,7 +92,7 @@ impl Launcher {
             .any(|identity| identity.initial_members.len() == 1)
     }
 
-    /// Arguments that start node `id`. A user can start the node with the same arguments.
+    /// Arguments that start node `id`, without the inherited ones.
     fn node_arguments(&self, id: u16) -> Vec<String> {
         let directory = self.directory(id).display().to_string();
         let mut arguments: Vec<String> = [
@@ -113,7 +115,6 @@ impl Launcher {
             arguments.push("--auto-join".to_owned());
         }
         arguments.extend(self.kafka.arguments(id - 1));
-        arguments.extend(self.inherited.clone());
         arguments
     }
 }
@@ -181,8 +182,9 @@ impl Nodes {
             .fold(&mut command, Command::env_remove)
             .args(options.node_arguments(id))
             .arg("--until-stdin-ends")
-            // The three nodes share this terminal, so they log only errors by default.
-            .env("RUST_LOG", std::env::var_os("RUST_LOG").unwrap_or_else(|| "error".into()))
+            .env(FROM_LAUNCHER, options.inherited.encode())
+            // The three nodes share this terminal, so they log only warnings and errors by default.
+            .env("RUST_LOG", std::env::var_os("RUST_LOG").unwrap_or_else(|| "warn".into()))
             .stdin(Stdio::piped())
             .kill_on_drop(true)
             .spawn()
@@ -312,11 +314,18 @@ fn welcome(program: &Path, options: &Launcher, process_ids: &[u32], suggestions:
     println!(
         "\nKill a node (kill -9 PROCESS) and continue with the others. This command starts node 1 again:\n"
     );
+    // A shell refuses this line if it lacks one of the variables.
+    let hidden = &options.inherited.hidden;
+    let variables: String = hidden.iter().map(|name| format!("{name}=\"${{{name}:?}}\" ")).collect();
+    let arguments = [options.node_arguments(1), options.inherited.shown.clone()].concat();
     println!(
-        "  {} {}\n",
+        "  {variables}{} {}\n",
         program.display(),
-        options.node_arguments(1).iter().map(quoted).collect::<Vec<_>>().join(" ")
+        arguments.iter().map(quoted).collect::<Vec<_>>().join(" ")
     );
+    if !hidden.is_empty() {
+        println!("It leaves out what may be a secret. So first set {}.\n", hidden.join(" and "));
+    }
 }
 
 /// An argument as a shell needs it.

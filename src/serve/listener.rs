@@ -48,6 +48,8 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 pub(super) struct Visitor {
     /// The caller of a connection, or the reason why it is a stranger.
     pub(super) caller: Result<Caller, String>,
+    /// Whether the connection has no TLS.
+    pub(super) is_plain: bool,
     /// The timeout of a request that waits for its reply. The connection may be silent for this much longer.
     pub(super) timeout_ms: Arc<AtomicU64>,
     pub(super) usage: Arc<Usage>,
@@ -183,6 +185,7 @@ impl Arrival {
         let idle = Box::pin(sleep(if caller.is_ok() { IDLE_MAX } else { STRANGER_TIME }));
         let visitor = Visitor {
             caller,
+            is_plain: greeted.is_plain(),
             timeout_ms: Arc::default(),
             usage: place.usage.clone(),
             places: place.places.clone(),

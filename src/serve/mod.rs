@@ -20,6 +20,8 @@
 
 mod command_line;
 mod variables;
+mod mistakes;
+mod inherited;
 mod flags;
 mod failed_records;
 mod discovery;
@@ -109,7 +111,6 @@ pub struct Server<S: Service> {
     probe_paths: Vec<&'static str>,
     declared: Vec<Declared>,
     mounts: Vec<Mount>,
-    trusted_origins: Option<Vec<String>>,
     events: MethodRouter<App<S>>,
     #[cfg(feature = "schemas")]
     description: openapi::Description,
@@ -145,7 +146,6 @@ impl<S: Service> Server<S> {
             probe_paths: Vec::new(),
             declared: Vec::new(),
             mounts: Vec::new(),
-            trusted_origins: None,
             events: get(events::stream::<S, events::Untyped>),
             #[cfg(feature = "schemas")]
             description: openapi::Description::default(),
@@ -317,13 +317,12 @@ impl<S: Service> Server<S> {
         self
     }
 
-    /// Refuses the writes of all web pages but those from these origins, such as `https://shop.example`, and those of
-    /// `--trusted-origin`. The list may be empty. Pages from the node's own address can write, too, and on loopback so
-    /// can those from `localhost`. This adds no headers for CORS.
+    /// See [`NodeBuilder::trusted_origins`]. The flag `--trusted-origin` adds further ones. Pages from the node's own address can always
+    /// write, and on loopback so can those from `localhost`. All other pages are refused.
     #[doc(alias("csrf"))]
-    pub fn trusted_origins<'a>(mut self, origins: impl IntoIterator<Item = &'a str>) -> Self {
-        self.trusted_origins.get_or_insert_default().extend(origins.into_iter().map(str::to_owned));
-        self
+    pub fn trusted_origins<'a>(self, origins: impl IntoIterator<Item = &'a str>) -> Self {
+        let origins: Vec<String> = origins.into_iter().map(str::to_owned).collect();
+        self.node(|builder| builder.trusted_origins(origins))
     }
 
     /// See [`NodeBuilder::tenants`].
@@ -386,7 +385,7 @@ impl<S: Service> Server<S> {
             return self.run(CommandLine::parse_with_port::<()>(&name, first_port).0);
         };
         self.settle_groups(&name, None);
-        block_on(&name, tracing::Level::ERROR, console::run(self, id, first_port, console).boxed_local())
+        block_on(&name, tracing::Level::WARN, console::run(self, id, first_port, console).boxed_local())
     }
 
     fn settle_groups(&mut self, name: &str, flag: Option<u32>) {

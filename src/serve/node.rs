@@ -9,6 +9,7 @@ use futures_util::future::BoxFuture;
 use lovebird_core::node::access::NodeAccess;
 use lovebird_core::ports::runtime;
 use lovebird_storage::{DataDirectory, RealDisk};
+use lovebird_transport::web_pages::WebPages;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
@@ -16,7 +17,6 @@ use super::access::Access;
 use super::app::Common;
 use super::flags::NodeFlags;
 use super::listener::{Listener, Visitor};
-use super::origins::{Origins, origin};
 use super::signals::{reload_on_hangup, shutdown_signal, survive_other_signals};
 use super::{App, Outcome, Server, batch, removal, routes};
 use crate::embed::{Metrics, Probes, RunError};
@@ -49,13 +49,13 @@ impl<S: Service> Server<S> {
 pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> Outcome {
     survive_other_signals()?;
     flags.warn();
-    let origins = origins(server.trusted_origins.take(), &flags)?;
     let counts: Vec<u32> =
         server.mounts.iter().map(|mount| mount.count(&server.declared)).collect::<Result<_, _>>()?;
     let builder = flags.place(server.builder(), server.routing.groups().is_some());
     let builder = flags.apply(builder, flags.tls(flags.id()?)?);
     let builder = server.finish(builder);
     let (tls, rules) = builder.checked_access()?;
+    let pages = web_pages(builder.settings.trusted_origins(), &flags)?;
     tls.clone().map(reload_on_hangup).transpose()?;
     let port = server.kafka_port().retentions(|name| builder.kept_history(name));
     let kafka = flags.kafka.bind(port, tls.clone(), rules.clone()).await?;
@@ -87,7 +87,7 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
     };
     let access = Access {
         rules,
-        origins,
+        pages,
         tenants: node.access().tenants().cloned(),
         service: server.routing.groups().unwrap_or(FIRST).to_owned(),
         is_hidden: server.is_hidden,
@@ -142,20 +142,21 @@ fn attach(node: NodeAccess, task: BoxFuture<'static, ()>) {
     }));
 }
 
-fn origins(mut trusted: Option<Vec<String>>, flags: &NodeFlags) -> Outcome<Origins> {
-    for text in trusted.iter_mut().flatten() {
-        *text = origin(text)?;
+fn web_pages(of_program: &[String], flags: &NodeFlags) -> Outcome<WebPages> {
+    let mut trusted = flags.origins.trusted_origin.clone();
+    for origin in of_program {
+        trusted
+            .push(origin.parse().map_err(|error| format!("invalid trusted origin in the program: {error}"))?);
     }
-    for given in &flags.origins {
-        trusted.get_or_insert_default().push(given.clone());
-    }
-    Ok(Origins { trusted, listens_on_loopback: flags.http.ip().to_canonical().is_loopback() })
+    Ok(WebPages::new(flags.http.ip(), trusted))
 }
 
 async fn listen(flags: &NodeFlags, tls: Option<Tls>) -> Outcome<Listener> {
     let address = flags.http;
     let is_local = address.ip().to_canonical().is_loopback();
-    let allows_plain = is_local || flags.insecure_http;
+    // Every user of the machine reaches loopback. So a node that has TLS asks for a certificate there, too.
+    let is_plain_by_default = is_local && tls.is_none();
+    let allows_plain = is_plain_by_default || flags.insecure_http;
     if !allows_plain && tls.is_none() {
         return Err(format!(
             "without TLS, --http listens only on loopback, not on {address}. Give the node a certificate with --tls-ca, --tls-cert and \
@@ -163,7 +164,7 @@ async fn listen(flags: &NodeFlags, tls: Option<Tls>) -> Outcome<Listener> {
         )
         .into());
     }
-    if allows_plain && !is_local {
+    if allows_plain && !is_plain_by_default {
         tracing::warn!(
             "anybody who reaches {address} can read and change the data, because it serves plain HTTP without TLS"
         );

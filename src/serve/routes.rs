@@ -49,7 +49,7 @@ pub(super) fn guarded(
     let access = Arc::new(access);
     let guard = move |ConnectInfo(visitor): ConnectInfo<Visitor>, mut request: Request, next: Next| {
         let open = visitor.usage.open_request();
-        let checked = access.check(visitor.caller.clone(), &mut request);
+        let checked = access.check(&visitor, &mut request);
         request.extensions_mut().insert(BodyLimit(body_bytes));
         async move {
             let mut response = match checked {

@@ -1,18 +1,32 @@
-//! Turns environment variables into flags. Each is understood, refused, or named in a warning.
+//! Turns environment variables into flags. A variable that nobody knows stops the start.
 
 use std::ffi::OsString;
 use std::path::Path;
 
-use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Command};
+
+use super::mistakes::refuse;
 
 const PREFIX: &str = "LOVEBIRD_";
 
 /// These flags have no variable. A forgotten `LOVEBIRD_FRESH` would delete the data at each start.
 const WITHOUT_VARIABLE: [&str; 2] = ["fresh", "until-stdin-ends"];
 
-/// After the prefix, these begin the variables of tests, of the tool, and of a Kubernetes service named `lovebird`.
-const OF_OTHERS: [&str; 5] = ["CHECK_", "TEST_", "S3_", "SERVICE_", "PORT"];
+/// Has the flags that the launcher passes on to a node.
+pub(super) const FROM_LAUNCHER: &str = "LOVEBIRD_FROM_LAUNCHER";
+
+/// These variables are no flags, but the launcher, the plain check, the test of schemas or the tool reads them.
+const OF_OTHERS: [&str; 6] = [
+    FROM_LAUNCHER,
+    "LOVEBIRD_CHECK_SEED",
+    "LOVEBIRD_CHECK_COMMANDS",
+    "LOVEBIRD_SCHEMAS",
+    "LOVEBIRD_S3_SEND_CHECKSUM",
+    "LOVEBIRD_S3_USE_METADATA",
+];
+
+/// Names that begin like this are free for tests.
+const OF_TESTS: &str = "LOVEBIRD_TEST_";
 
 /// A known name is suggested if it is at least this similar.
 const SIMILARITY_MIN: f32 = 0.6;
@@ -24,7 +38,7 @@ pub(super) struct Variables {
     pub(super) warnings: Vec<String>,
 }
 
-fn name_of(flag: &Arg) -> Option<String> {
+pub(super) fn name_of(flag: &Arg) -> Option<String> {
     let long = flag.get_long().filter(|long| !WITHOUT_VARIABLE.contains(long))?;
     Some(format!("{PREFIX}{}", long.replace('-', "_").to_uppercase()))
 }
@@ -37,7 +51,7 @@ pub(super) fn variable(flag: &Arg) -> Option<(String, String)> {
 }
 
 fn invalid(variable: &str, expected: &str) -> ! {
-    clap::Error::raw(ErrorKind::InvalidValue, format!("invalid {variable}: expected {expected}\n")).exit()
+    refuse(&format!("invalid {variable}: expected {expected}"))
 }
 
 /// The text within a pair of quotes. Docker's `--env-file` passes them on, unlike a shell.
@@ -96,28 +110,60 @@ impl Variables {
         value
     }
 
-    /// Warns of each variable that looks like one of Lovebird's, but means nothing to this command.
-    pub(super) fn warn_of_unknown(&mut self, command: &Command, node: &Command) {
+    /// Ends the process if a variable looks like one of Lovebird's, but is none. Warns of those that only `node` reads, and
+    /// `command` does not.
+    pub(super) fn check_names(&mut self, command: &Command, node: &Command) {
         let of_node: Vec<String> = node.get_arguments().filter_map(name_of).collect();
-        let endings: Vec<&str> = of_node.iter().map(|name| &name[PREFIX.len()..]).collect();
-        for name in std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned()) {
-            // An env file may add a byte order mark, spaces, or `export`.
-            let tidy =
-                name.to_uppercase().replace('-', "_").replace("EXPORT ", "").replace(['\u{feff}', ' '], "");
-            let Some(ending) = tidy.strip_prefix(PREFIX) else { continue };
-            if command.get_arguments().filter_map(name_of).any(|known| known == name)
-                || OF_OTHERS.iter().any(|start| ending.starts_with(start))
-            {
+        let mut unknown = Vec::new();
+        for (name, value) in std::env::vars_os() {
+            let name = name.to_string_lossy().into_owned();
+            let value = value.to_string_lossy();
+            if value.trim().is_empty() || is_of_others(&name, &value) {
                 continue;
             }
-            let advice = match similar::get_close_matches(ending, &endings, 1, SIMILARITY_MIN).first() {
-                _ if of_node.contains(&name) => "only the command `node` reads it".to_owned(),
-                Some(close) => format!("did you mean {PREFIX}{close}?"),
-                None => "`node --help` lists the flags that have one".to_owned(),
-            };
-            self.warnings.push(format!("the server ignores the variable {name:?}: {advice}"));
+            if !of_node.contains(&name) {
+                unknown.extend(complaint(&name, &of_node));
+            } else if !command.get_arguments().filter_map(name_of).any(|known| known == name) {
+                self.warnings.push(format!(
+                    "the server ignores the variable {name}: only the command `node` reads it"
+                ));
+            }
+        }
+        if !unknown.is_empty() {
+            refuse(&unknown.join("\nerror: "));
         }
     }
+}
+
+/// Whether another part of Lovebird reads this variable, or Kubernetes sets it for a service such as `lovebird` or `lovebird-nodes`.
+fn is_of_others(name: &str, value: &str) -> bool {
+    let is_protocol = |word: &str| ["TCP", "UDP", "SCTP"].contains(&&*word.to_uppercase());
+    let words: Vec<&str> = name.split('_').collect();
+    let is_of_kubernetes = words.windows(2).any(|pair| matches!(pair, ["SERVICE", "HOST" | "PORT"]))
+        || words.windows(3).any(|three| three[0] == "PORT" && is_protocol(three[2]))
+        || name.ends_with("_PORT") && value.split_once("://").is_some_and(|(scheme, _)| is_protocol(scheme));
+    is_of_kubernetes || OF_OTHERS.contains(&name) || name.starts_with(OF_TESTS)
+}
+
+/// What to say about an unknown variable. `None` if it is not meant for Lovebird.
+fn complaint(name: &str, known: &[String]) -> Option<String> {
+    // An env file may add a byte order mark, spaces, or `export`. If its line lacks the `=`, the name runs on into the value.
+    let tidy = name.to_uppercase().replace('-', "_").replace("EXPORT ", "").replace('\u{feff}', "");
+    let rest = tidy.trim_start().strip_prefix(PREFIX)?;
+    let ending = rest.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next().unwrap_or_default();
+    let endings: Vec<&str> =
+        known.iter().map(String::as_str).chain(OF_OTHERS).map(|name| &name[PREFIX.len()..]).collect();
+    let advice = match similar::get_close_matches(ending, &endings, 1, SIMILARITY_MIN).first() {
+        _ if ending == "FRESH" => {
+            "--fresh has none, because it would delete the data at each start".to_owned()
+        }
+        Some(close) if *close == ending => {
+            format!("write exactly {PREFIX}{close}=VALUE, with nothing before it")
+        }
+        Some(close) => format!("did you mean {PREFIX}{close}?"),
+        None => "unset it. `node --help` lists the flags that have one".to_owned(),
+    };
+    Some(format!("unknown variable {PREFIX}{ending}: {advice}"))
 }
 
 fn is_given(flag: &Arg, arguments: &[OsString]) -> bool {

@@ -32,3 +32,4 @@ mod cache_memory;
 mod hand_overs;
 mod snapshot_memory;
 mod spans;
+mod warnings;

@@ -28,6 +28,7 @@
 
 // Command line arguments.
 mod args;
+mod variables;
 
 // Commands for a running cluster.
 mod online;
@@ -63,6 +64,7 @@ use output::{Output, print_failure};
 /// Runs the command and returns the exit code.
 pub fn main() -> ExitCode {
     let args = Args::parse();
+    variables::check_names().unwrap_or_else(|error| error.exit());
     let format = args.options.format();
     let done = match args.command {
         Command::Online(Online::Repair(Repair { data: Some(data), .. })) => {

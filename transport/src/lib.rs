@@ -87,6 +87,9 @@ mod dial;
 mod gathering;
 #[cfg(not(madsim))]
 mod stream_limit;
+#[cfg(not(madsim))]
+#[doc(hidden)]
+pub mod web_pages;
 mod calls;
 mod lanes;
 pub mod limits;

@@ -22,6 +22,7 @@ pub mod skip_files;
 pub mod transport;
 pub mod access;
 pub mod tenants;
+pub mod secret;
 pub mod limits;
 pub mod budget;
 pub(crate) mod queue;

@@ -13,6 +13,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use lovebird::feeds::commands;
+use lovebird::security::Secret;
 use lovebird::serve::{CommandLine, Server, clap};
 use lovebird::services::NoService;
 use lovebird::topics::Retention;
@@ -30,7 +31,7 @@ struct Flags {
     warehouse: Option<PathBuf>,
     /// Take the members from the table `members` of this PostgreSQL database.
     #[arg(long, value_name = "URL")]
-    postgres: Option<String>,
+    postgres: Option<Secret>,
 }
 
 fn main() -> ExitCode {

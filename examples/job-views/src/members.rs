@@ -1,5 +1,6 @@
 //! Takes the profiles of the members from PostgreSQL.
 
+use lovebird::security::Secret;
 use lovebird::sources::SourceFeed;
 use serde::Deserialize;
 
@@ -19,7 +20,7 @@ struct Row {
     industry: String,
 }
 
-pub fn from_postgres(url: String) -> SourceFeed {
+pub fn from_postgres(url: Secret) -> SourceFeed {
     lovebird_postgres::rows::<Row>("members", url, "members")
         .into_table::<Members>("members", |Row { name, industry }| (name, Member { industry }))
 }

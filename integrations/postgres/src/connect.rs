@@ -6,13 +6,15 @@ use std::io;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use lovebird_core::ports::secret::Secret;
 use lovebird_feeds::SinkError;
 use tokio::task::AbortHandle;
-use tokio_postgres::config::SslMode;
+use tokio_postgres::config::{SslMode, SslNegotiation};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, NoTls};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
+use crate::clear_password::Withhold;
 use crate::hosts::Endpoint;
 use crate::settings::{Mode, TlsSettings};
 use crate::{connection_string, settings, tls};
@@ -21,6 +23,9 @@ use crate::{connection_string, settings, tls};
 const HOST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) const NO_POOL: &str = "connect to PostgreSQL itself, and not to a pool";
+
+const VERIFIED_BY_DEFAULT: &str = "beyond loopback, the server needs a certificate that can be verified, unless you accept \
+                                   the risk with sslmode=require or sslmode=disable";
 
 /// The servers whose last connection fell back to plain text. Each gets one warning, and not one for each connection.
 static IN_PLAIN_TEXT: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
@@ -37,6 +42,8 @@ pub(crate) struct Route {
     pub(crate) endpoint: Endpoint,
     pub(crate) config: Config,
     pub(crate) tls: Option<MakeRustlsConnect>,
+    /// Whether the server may ask for the password itself, and not just for a proof of it.
+    pub(crate) may_send_password: bool,
 }
 
 pub(crate) struct Connection {
@@ -60,7 +67,7 @@ pub struct Destination {
 /// # Errors
 /// If a sink or a source could never connect with this string.
 pub fn destination_of(config: &str) -> Result<Destination, SinkError> {
-    let Database { config, .. } = Database::parse(config)?;
+    let Database { config, .. } = Database::parse(&config.into())?;
     let servers = Endpoint::all_of(&config)?.iter().map(Endpoint::to_string).collect();
     // PostgreSQL's default for the database is the user's name.
     Ok(Destination {
@@ -70,8 +77,10 @@ pub fn destination_of(config: &str) -> Result<Destination, SinkError> {
 }
 
 impl Database {
-    pub(crate) fn parse(config: &str) -> Result<Database, SinkError> {
-        let read = connection_string::parse(config).and_then(settings::read);
+    pub(crate) fn parse(config: &Secret) -> Result<Database, SinkError> {
+        let usual_mode = std::env::var_os("PGSSLMODE").map(|mode| mode.to_string_lossy().into_owned());
+        let read = connection_string::parse(config.expose())
+            .and_then(|options| settings::read(options, usual_mode.as_deref()));
         let (config, tls) = read.map_err(|reason| format!("invalid connection string: {reason}"))?;
         Ok(Database { config, tls })
     }
@@ -116,25 +125,37 @@ impl Database {
     }
 
     async fn negotiate(&self, endpoint: &Endpoint) -> Result<Connection, SinkError> {
-        let plain = Route { endpoint: endpoint.clone(), config: endpoint.config(&self.config), tls: None };
+        let plain = Route {
+            endpoint: endpoint.clone(),
+            config: endpoint.config(&self.config),
+            tls: None,
+            may_send_password: true,
+        };
         // PostgreSQL has no TLS on a Unix socket, and libpq asks for none there.
-        if self.tls.mode() == Mode::Disable || endpoint.address.is_none() {
+        let mode = endpoint.address.map_or(Mode::Disable, |address| self.tls.mode_for(address));
+        let is_default = self.tls.chosen_mode().is_none();
+        if mode == Mode::Disable {
             return plain.connect().await;
         }
         let encrypted =
-            async { Route { tls: Some(tls::connector(&self.tls)?), ..plain.clone() }.connect().await };
+            async { Route { tls: Some(tls::connector(&self.tls, mode)?), ..plain.clone() }.connect().await };
         let in_plain_text = || IN_PLAIN_TEXT.lock().unwrap_or_else(PoisonError::into_inner);
         let cause = match encrypted.await {
             Ok(connection) => {
                 in_plain_text().remove(&endpoint.to_string());
                 return Ok(connection);
             }
-            Err(error) if self.tls.mode() == Mode::Prefer && allows_plain_text(&*error) => explain(&*error),
+            Err(error) if mode == Mode::Prefer && allows_plain_text(&*error) => explain(&*error),
+            Err(error) if is_default && mode == Mode::VerifyFull && allows_plain_text(&*error) => {
+                return Err(format!("{} ({VERIFIED_BY_DEFAULT})", explain(&*error)).into());
+            }
             Err(error) => return Err(error),
         };
+        let plain = Route { may_send_password: false, ..plain };
         let connection =
             plain.connect().await.map_err(|error| format!("{} (with TLS: {cause})", explain(&*error)))?;
-        if in_plain_text().insert(endpoint.to_string()) {
+        // By default, only a connection on loopback gets here.
+        if !is_default && in_plain_text().insert(endpoint.to_string()) {
             tracing::warn!(
                 "the connection to PostgreSQL at {endpoint} is in plain text: {cause}. Set sslmode=verify-full to \
                  forbid that, or sslmode=disable if you intend it"
@@ -150,6 +171,12 @@ impl Route {
         Ok(match self.tls.clone() {
             Some(tls) => {
                 let (client, task) = self.config.ssl_mode(SslMode::Require).connect(tls).await?;
+                Connection { client, route: self, task: tokio::spawn(task).abort_handle() }
+            }
+            None if !self.may_send_password => {
+                let mut config = self.config.clone();
+                config.ssl_mode(SslMode::Require).ssl_negotiation(SslNegotiation::Direct);
+                let (client, task) = config.connect(Withhold).await?;
                 Connection { client, route: self, task: tokio::spawn(task).abort_handle() }
             }
             None => {
@@ -168,7 +195,7 @@ pub(crate) struct Primary {
 }
 
 impl Primary {
-    pub(crate) async fn connect(&mut self, config: &str) -> Result<Client, SinkError> {
+    pub(crate) async fn connect(&mut self, config: &Secret) -> Result<Client, SinkError> {
         let Connection { client, route, task } =
             Database::parse(config)?.connect(self.endpoint.as_ref()).await?;
         if self.endpoint.as_ref() != Some(&route.endpoint) {

@@ -1,6 +1,7 @@
 //! Gives the options of a connection string their meaning. Those for TLS stay here, and tokio-postgres gets the rest.
 
 use std::error::Error;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use tokio_postgres::Config;
@@ -10,11 +11,10 @@ use crate::connection_string::Options;
 /// As `sslrootcert`, this stands for the public authorities.
 const PUBLIC_ROOTS: &str = "system";
 
-/// libpq's `sslmode`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// libpq's `sslmode`, from the least protection to the most.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Mode {
     Disable,
-    #[default]
     Prefer,
     Require,
     VerifyCa,
@@ -24,13 +24,15 @@ pub(crate) enum Mode {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct TlsSettings {
     mode: Option<Mode>,
+    /// Whether the string has JDBC's `ssl=true`.
+    asks_for_tls: bool,
     roots: Option<PathBuf>,
     pub(crate) certificate: Option<PathBuf>,
     pub(crate) key: Option<PathBuf>,
 }
 
-/// The error is a sentence, and quotes no value.
-pub(crate) fn read(mut options: Options) -> Result<(Config, TlsSettings), String> {
+/// `usual_mode` is the value of `PGSSLMODE`. The error is a sentence, and quotes no value.
+pub(crate) fn read(mut options: Options, usual_mode: Option<&str>) -> Result<(Config, TlsSettings), String> {
     // A password need not be a text.
     let password = options.remove("password").filter(|password| !password.is_empty());
     let mut tls = TlsSettings::default();
@@ -44,6 +46,10 @@ pub(crate) fn read(mut options: Options) -> Result<(Config, TlsSettings), String
             pairs += &format!("{name}='{}' ", value.replace('\\', r"\\").replace('\'', r"\'"));
         }
     }
+    if let Some(text) = usual_mode.filter(|text| tls.mode.is_none() && !text.is_empty()) {
+        let usual = mode(text).map_err(|reason| format!("PGSSLMODE has an {reason}"))?;
+        tls.mode = Some(if tls.asks_for_tls { usual.max(Mode::Require) } else { usual });
+    }
     let mut config: Config =
         pairs.parse().map_err(|error: tokio_postgres::Error| error.source().unwrap_or(&error).to_string())?;
     if let Some(password) = password {
@@ -53,10 +59,20 @@ pub(crate) fn read(mut options: Options) -> Result<(Config, TlsSettings), String
 }
 
 impl TlsSettings {
-    pub(crate) fn mode(&self) -> Mode {
+    /// The mode that the user has set.
+    pub(crate) fn chosen_mode(&self) -> Option<Mode> {
         // Anybody can get a certificate from a public authority, so the name must count.
         let has_public_roots = self.roots.as_deref() == Some(Path::new(PUBLIC_ROOTS));
-        if has_public_roots { Mode::VerifyFull } else { self.mode.unwrap_or_default() }
+        if has_public_roots { Some(Mode::VerifyFull) } else { self.mode }
+    }
+
+    /// The mode for the server at this address. Beyond loopback, anybody on the way could pose as the server.
+    pub(crate) fn mode_for(&self, address: IpAddr) -> Mode {
+        self.chosen_mode().unwrap_or(match address.to_canonical().is_loopback() {
+            false => Mode::VerifyFull,
+            true if self.asks_for_tls => Mode::Require,
+            true => Mode::Prefer,
+        })
     }
 
     /// The file with the user's own authorities.
@@ -68,6 +84,7 @@ impl TlsSettings {
     fn set(&mut self, name: &str, value: &str) -> Result<bool, String> {
         match name {
             "sslmode" => self.mode = Some(mode(value)?),
+            "ssl" if value == "true" => self.asks_for_tls = true,
             "sslrootcert" => self.roots = Some(value.into()),
             "sslcert" => self.certificate = Some(value.into()),
             "sslkey" => self.key = Some(value.into()),

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, maybe_done};
+use lovebird_core::ports::secret::Secret;
 use lovebird_feeds::{Batch, Cursor, ItemId, Sink, SinkError, SourceId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_postgres::error::SqlState;
@@ -119,13 +120,13 @@ impl<T> Postgres<T> {
     /// `config` is a URL such as `postgres://user:password@host/database`, or has the form `host=… user=…`.
     /// Of several hosts, the sink uses the primary. `apply` adds the statements for one item.
     ///
-    /// `sslmode`, `sslrootcert`, `sslcert` and `sslkey` work as in libpq. So **only `sslmode=verify-full` makes sure
-    /// that the server is the right one**. Without `sslrootcert`, that mode trusts Mozilla's authorities.
+    /// `sslmode`, `sslrootcert`, `sslcert` and `sslkey` work as in libpq, and so does `PGSSLMODE`. But beyond loopback, the
+    /// default mode is `verify-full`. Without `sslrootcert`, that mode trusts Mozilla's authorities.
     pub fn new(
-        config: impl Into<String>,
+        config: impl Into<Secret>,
         apply: impl Fn(&mut Writes, ItemId, T) + Send + Sync + 'static,
     ) -> Self {
-        let config: Arc<str> = config.into().into();
+        let config: Secret = config.into();
         let primary = Arc::new(tokio::sync::Mutex::new(Primary::default()));
         let connect = move || {
             let config = config.clone();

@@ -20,7 +20,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lovebird_feeds::{Feed, ItemId, Service, SinkError, Source};
+use lovebird_feeds::{Feed, ItemId, Secret, Service, SinkError, Source};
 use rustls::crypto::CryptoProvider;
 use serde::Serialize;
 use ureq::Agent;
@@ -31,13 +31,21 @@ use ureq::tls::TlsConfig;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An error shows so many bytes of the response.
-const SHOWN_BYTES: u64 = 200;
+const SHOWN_BYTES: usize = 200;
+
+/// So many bytes of the response are read. A secret that begins within [`SHOWN_BYTES`] ends within these.
+const READ_BYTES: u64 = 16 << 10;
+
+/// A shorter part of a URL or of a header is taken for an ordinary word.
+const SECRET_BYTES_MIN: usize = 8;
 
 /// A URL, and the headers for it.
 #[derive(Clone)]
 pub struct Webhook {
     url: Uri,
     headers: HeaderMap,
+    /// The parts of the URL and of the headers that an error must not show, although a response may repeat them.
+    secrets: Vec<Secret>,
     agent: Agent,
 }
 
@@ -75,7 +83,10 @@ impl Webhook {
             .proxy(None);
         let headers =
             HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
-        Ok(Webhook { url, headers, agent: config.user_agent("lovebird").build().into() })
+        let credentials = url.authority().and_then(|authority| authority.as_str().rsplit_once('@'));
+        let parts = [credentials.unwrap_or_default().0, url.path(), url.query().unwrap_or_default()];
+        let secrets = parts.into_iter().flat_map(|part| secrets_in(part, &[':', '/', '&', '='])).collect();
+        Ok(Webhook { url, headers, secrets, agent: config.user_agent("lovebird").build().into() })
     }
 
     /// Adds a header to each request, such as `Authorization`. Spaces and line ends around the value are dropped.
@@ -86,8 +97,10 @@ impl Webhook {
         let invalid = |what: &str| InvalidWebhook(format!("{what} has a character that HTTP does not allow"));
         // An invalid name is not quoted, because it may be a whole header with its secret.
         let key = HeaderName::try_from(name).map_err(|_| invalid("the name of a header"))?;
-        let value =
+        self.secrets.extend(secrets_in(value.trim(), &[' ']));
+        let mut value =
             HeaderValue::try_from(value.trim()).map_err(|_| invalid(&format!("the header {name:?}")))?;
+        value.set_sensitive(true);
         self.headers.insert(key, value);
         Ok(self)
     }
@@ -115,15 +128,24 @@ impl Webhook {
         let mut response = request.send(body).map_err(|error| failures::of_connection(&error))?;
         // A response that is read to its end leaves the connection open for the next request.
         let mut text = Vec::new();
-        drop(std::io::copy(
-            &mut std::io::Read::take(response.body_mut().as_reader(), SHOWN_BYTES),
-            &mut text,
-        ));
+        drop(std::io::copy(&mut std::io::Read::take(response.body_mut().as_reader(), READ_BYTES), &mut text));
         match response.status() {
             status if status.is_success() => Ok(()),
-            status => Err(failures::of_response(status, response.headers(), &String::from_utf8_lossy(&text))),
+            status => Err(failures::of_response(status, response.headers(), &self.shown(&text))),
         }
     }
+
+    /// The beginning of a response, without the secrets of its request.
+    fn shown(&self, response: &[u8]) -> String {
+        let whole = String::from_utf8_lossy(response).into_owned();
+        let mut text = self.secrets.iter().fold(whole, |text, secret| text.replace(secret.expose(), "…"));
+        text.truncate(text.floor_char_boundary(SHOWN_BYTES));
+        text
+    }
+}
+
+fn secrets_in(text: &str, separators: &[char]) -> Vec<Secret> {
+    text.split(separators).filter(|part| part.len() >= SECRET_BYTES_MIN).map(Secret::from).collect()
 }
 
 impl std::str::FromStr for Webhook {

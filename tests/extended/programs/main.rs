@@ -9,6 +9,7 @@ mod guide;
 mod ledger;
 mod market;
 mod noisy;
+mod own_flags;
 mod pgbench;
 mod points;
 mod reported_wallet;
@@ -32,6 +33,7 @@ const SUBCOMMANDS: &[(&str, Main)] = &[
     ("ledger", ledger::main),
     ("market", market::main),
     ("noisy", noisy::main),
+    ("own_flags", own_flags::main),
     ("pgbench", pgbench::main),
     ("points", points::main),
     ("reported_wallet", reported_wallet::main),

@@ -8,8 +8,8 @@ use lovebird_tests::harness::{Cluster, Node, until};
 
 use crate::service::{Arithmetic, Command, Operator};
 
-const HEALTH: &str = "GET /health HTTP/1.1\r\nHost: test\r\n\r\n";
-const WRITE: &str = "POST / HTTP/1.1\r\nHost: test\r\nContent-Length: 4\r\n\r\nx+=1";
+const HEALTH: &str = "GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n";
+const WRITE: &str = "POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 4\r\n\r\nx+=1";
 
 /// Reads time out before the server would close a silent connection by itself.
 fn send(node: &Node, request: &str) -> TcpStream {
@@ -31,9 +31,9 @@ fn expect_ok(stream: &TcpStream) {
 fn unused_connections_make_room_but_a_stream_keeps_its_place() {
     let cluster = Cluster::start_shared(1, &["--http-connections", "3"]);
     let node = &cluster.nodes[0];
-    let events = send(node, "GET /events HTTP/1.1\r\nHost: test\r\n\r\n");
+    let events = send(node, "GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n");
     expect_ok(&events);
-    let answered = "GET /status HTTP/1.1\r\nHost: test\r\n\r\n";
+    let answered = "GET /status HTTP/1.1\r\nHost: localhost\r\n\r\n";
     let without_body = WRITE.trim_end_matches("x+=1");
     for (request, count) in [(answered, 4), ("", 200), ("GET /sta", 4), (without_body, 2)] {
         let _unused: Vec<_> = (0..count).map(|_| send(node, request)).collect();
@@ -50,7 +50,7 @@ fn unused_connections_make_room_but_a_stream_keeps_its_place() {
 fn a_health_check_passes_while_all_places_are_busy() {
     let cluster = Cluster::start_shared(1, &["--http-connections", "1"]);
     let node = &cluster.nodes[0];
-    let events = send(node, "GET /events HTTP/1.1\r\nHost: test\r\n\r\n");
+    let events = send(node, "GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n");
     expect_ok(&events);
     let waiting = send(node, WRITE);
     // The check's connection serves nothing else.

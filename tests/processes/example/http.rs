@@ -127,7 +127,8 @@ fn a_body_has_at_most_four_kibibytes() {
 
     // A chunked body, which does not announce its length.
     let mut stream = TcpStream::connect(http.address()).unwrap();
-    let head = "POST / HTTP/1.1\r\nhost: test\r\nconnection: close\r\ntransfer-encoding: chunked\r\n\r\n";
+    let head =
+        "POST / HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ntransfer-encoding: chunked\r\n\r\n";
     let chunks = format!("400\r\n{:<1024}\r\n", "x+=5").repeat(5);
     // The node may close the connection as soon as the body is too long. A second write would then fail.
     stream.write_all(format!("{head}{chunks}0\r\n\r\n").as_bytes()).unwrap();

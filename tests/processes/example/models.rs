@@ -187,7 +187,7 @@ impl Events {
         let mut stream = TcpStream::connect(node.address()).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
         let last = last_event_id.map_or(String::new(), |id| format!("Last-Event-ID: {id}\r\n"));
-        let request = format!("GET /log?from={from}&follow=true HTTP/1.1\r\nHost: test\r\n{last}\r\n");
+        let request = format!("GET /log?from={from}&follow=true HTTP/1.1\r\nHost: localhost\r\n{last}\r\n");
         stream.write_all(request.as_bytes()).unwrap();
         let mut lines = BufReader::new(stream).lines();
         let head: Vec<String> =

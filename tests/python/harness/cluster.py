@@ -230,6 +230,8 @@ class Cluster(ExitStack):
         run(self.lovebird(), "certificates", *own, *owners, f"--out={folder}")
         # A node puts its own id in place of `{id}`.
         self.flags += self.tls_flags("node-{id}")
+        # `send` speaks plain HTTP, unless a test gives it a certificate.
+        self.flags.append("--insecure-http")
         return folder
 
     def tls_flags(self, owner: str) -> list[str]:

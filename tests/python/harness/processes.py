@@ -10,12 +10,21 @@ from typing import Any
 
 from .waiting import PATIENCE_SECONDS
 
+# These variables steer the tests. A node refuses to start with a `LOVEBIRD_` variable that it does not know.
+STEERING = {f"LOVEBIRD_{it}" for it in ("NEWER_POSTGRES", "POSTGRES", "RESTORE_POINTS", "SECONDS", "SEED")}
+
+
+def without_steering(options: dict[str, Any]) -> dict[str, Any]:
+    environment = os.environ if options.get("env") is None else options["env"]
+    return options | {"env": {name: value for name, value in environment.items() if name not in STEERING}}
+
 
 def attempt(
     *command: object, stdin: str = "", seconds: float = PATIENCE_SECONDS, **options: Any
 ) -> subprocess.CompletedProcess[str]:
     """Runs a command to its end, whatever its exit code. The options are those of `subprocess.run`."""
     arguments = [str(part) for part in command]
+    options = without_steering(options)
     return subprocess.run(
         arguments, input=stdin, capture_output=True, text=True, timeout=seconds, check=False, **options
     )
@@ -41,7 +50,7 @@ class Process(subprocess.Popen[bytes]):
         with ExitStack() as files:
             output = files.enter_context(log.open("ab")) if log else None
             usual: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": output, "stderr": output}
-            super().__init__([str(part) for part in command], **usual | options)
+            super().__init__([str(part) for part in command], **usual | without_steering(options))
 
     def __exit__(self, *_: object) -> None:
         self.close()

@@ -1,4 +1,4 @@
-"""Chromium, nginx with its defaults, and the receiver of a webhook."""
+"""Chromium, nginx, and the receiver of a webhook."""
 
 import json
 import os
@@ -28,7 +28,7 @@ http {
     server {
         listen LISTEN;
         location / { proxy_pass http://PAGE; }
-        location /events { proxy_pass http://nodes; }
+        location /events { proxy_pass http://nodes; proxy_set_header Host $host; }
     }
 }
 """

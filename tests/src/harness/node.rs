@@ -172,7 +172,7 @@ impl Node {
             command.args(["--join", address]);
         }
         command.args(&self.flags);
-        // A node would warn of the variables that steer the tests.
+        // A node would refuse the variables that steer the tests.
         for (name, _) in
             std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("LOVEBIRD_"))
         {

@@ -32,8 +32,10 @@ impl<'a> Location<'a> {
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-._".contains(letter);
         if scheme != "s3" || bucket.is_empty() || !bucket.chars().all(is_allowed) {
-            let shown = argument.display();
-            return Err(Failure::File(format!("cannot use {shown}: give a folder, or s3://BUCKET/PREFIX")));
+            // The URL may have a password or a signature.
+            return Err(Failure::File(
+                "cannot use this URL: give a folder, or s3://BUCKET/PREFIX".to_owned(),
+            ));
         }
         Ok(Location::S3 { bucket, prefix: prefix.trim_matches('/') })
     }

@@ -12,11 +12,7 @@ use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Che
 use object_store::path::Path;
 use object_store::{ClientConfigKey, Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
 
-/// If this variable is `true`, the tool may ask the cloud's metadata service for credentials.
-const USE_METADATA: &str = "LOVEBIRD_S3_USE_METADATA";
-
-/// If this variable is `false`, the tool adds no checksum header by itself.
-const SEND_CHECKSUM: &str = "LOVEBIRD_S3_SEND_CHECKSUM";
+use crate::variables::{SEND_CHECKSUM, USE_METADATA};
 
 /// These retries bridge a hiccup of a few seconds. The operator must hear of a longer outage.
 const RETRIES: usize = 8;
@@ -89,7 +85,7 @@ fn check_endpoint(builder: &AmazonS3Builder) -> io::Result<()> {
         Some("http" | "https") => return Ok(()),
         _ => "is no URL: write it as https://HOST:PORT",
     };
-    Err(io::Error::other(format!("the endpoint {endpoint:?} {problem}")))
+    Err(io::Error::other(format!("the endpoint {problem}")))
 }
 
 /// Keeps the kind of an error, and replaces the server's XML by the sentence in it.

@@ -6,6 +6,7 @@ mod change_members;
 mod transfer;
 mod versions;
 mod zones;
+mod web_pages;
 mod snapshot;
 mod export;
 mod records;

@@ -80,6 +80,11 @@ impl NewConnection {
 }
 
 impl Greeted {
+    /// Whether the connection has no TLS.
+    pub fn is_plain(&self) -> bool {
+        self.certificate.is_none()
+    }
+
     /// Returns the caller, or the reason why it is a stranger. A port that requires TLS gives that reason for plain text as `if_plain`.
     pub fn caller(&self, if_plain: Option<&str>) -> Result<Caller, String> {
         let mut caller = match (&self.certificate, if_plain) {

@@ -18,6 +18,16 @@ pub(crate) type Options = BTreeMap<String, Vec<u8>>;
 /// These options may be repeated, and then form a list. libpq would keep only the last value, but released programs rely on the list.
 const LISTS: [&str; 3] = ["host", "hostaddr", "port"];
 
+/// The options of libpq and of tokio-postgres, and JDBC's `ssl`. Only these names appear in errors.
+const NAMES: &str = "application_name channel_binding client_encoding connect_timeout dbname fallback_application_name gssdelegation \
+    gssencmode gsslib host hostaddr keepalives keepalives_count keepalives_idle keepalives_interval keepalives_retries krbsrvname \
+    load_balance_hosts options passfile password port replication require_auth requirepeer requiressl service ssl \
+    ssl_max_protocol_version ssl_min_protocol_version sslcert sslcertmode sslcompression sslcrl sslcrldir sslkey sslmode \
+    sslnegotiation sslpassword sslrootcert sslsni target_session_attrs tcp_user_timeout user";
+
+/// A known name is suggested if it is at least this similar.
+const SIMILARITY_MIN: f64 = 0.8;
+
 const SCHEMES: [&str; 2] = ["postgres://", "postgresql://"];
 
 const UNCLEAR_AT: &str = "it is unclear which @ ends the user and the password: write each other @ as %40, and in a \
@@ -141,20 +151,28 @@ fn first_value(text: &str) -> Result<(String, &str), String> {
 }
 
 fn set(options: &mut Options, name: &str, value: Vec<u8>) -> Result<(), String> {
-    // Later errors quote the name, so it must be no stray part of a value.
-    if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphabetic() || byte == b'_') {
-        return Err("an option has an invalid name: quote or encode the value before it".to_owned());
+    // An unknown name may be the rest of a password, as after `password=a&`. So neither this error nor a later one may quote it.
+    if !NAMES.split(' ').any(|known| known == name) {
+        let similarities = NAMES.split(' ').map(|known| (strsim::jaro(name, known), known));
+        let advice = match similarities.max_by(|one, other| one.0.total_cmp(&other.0)) {
+            Some((similarity, known)) if similarity >= SIMILARITY_MIN => format!("did you mean `{known}`?"),
+            _ => "remove it, or quote or encode the value before it".to_owned(),
+        };
+        return Err(format!("an option has an invalid name: {advice}"));
     }
     // In a login, the zero would end the value, and the rest would count as further settings.
     if value.contains(&0) {
         return Err(format!("the value of {name} has a zero byte"));
     }
-    if name == "ssl" && value == b"true" {
-        // This is JDBC's way to require TLS. Unlike in libpq, it never turns off a check of the certificate.
-        if !options.get("sslmode").is_some_and(|mode| mode.starts_with(b"verify-")) {
-            options.insert("sslmode".to_owned(), b"require".to_vec());
-        }
-    } else if let Some(list) = options.get_mut(name).filter(|_| LISTS.contains(&name)) {
+    // JDBC's way to require TLS replaces an earlier mode that allows plain text. Unlike in libpq, it never turns off a check of the
+    // certificate.
+    if name == "ssl"
+        && value == b"true"
+        && let Some(mode) = options.get_mut("sslmode").filter(|mode| !mode.starts_with(b"verify-"))
+    {
+        *mode = b"require".to_vec();
+    }
+    if let Some(list) = options.get_mut(name).filter(|_| LISTS.contains(&name)) {
         list.push(b',');
         list.extend(value);
     } else {

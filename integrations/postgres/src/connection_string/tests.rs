@@ -2,18 +2,19 @@
 
 use crate::connect::Database;
 use crate::hosts::Endpoint;
+use crate::settings::{self, Mode};
 
 /// Returns `SERVERS|USER|PASSWORD|DBNAME|SSLMODE`.
 fn meaning(text: &str) -> Result<String, String> {
-    let Database { config, tls } = Database::parse(text).map_err(|error| error.to_string())?;
+    let Database { config, tls } = Database::parse(&text.into()).map_err(|error| error.to_string())?;
     let servers: Vec<String> = Endpoint::all_of(&config)?.iter().map(Endpoint::to_string).collect();
     Ok(format!(
-        "{}|{}|{}|{}|{:?}",
+        "{}|{}|{}|{}|{}",
         servers.join(","),
         config.get_user().unwrap_or_default(),
         String::from_utf8_lossy(config.get_password().unwrap_or_default()),
         config.get_dbname().unwrap_or_default(),
-        tls.mode()
+        tls.chosen_mode().map_or("Default".to_owned(), |mode| format!("{mode:?}"))
     ))
 }
 
@@ -27,8 +28,8 @@ fn assert_meanings(forms: &[(&str, &str)]) {
 #[test]
 fn repeated_servers_form_a_list_as_in_earlier_releases() {
     assert_meanings(&[
-        ("postgres:///?host=a&host=b", "a:5432,b:5432||||Prefer"),
-        ("host=a port=1 host=b port=2", "a:1,b:2||||Prefer"),
+        ("postgres:///?host=a&host=b", "a:5432,b:5432||||Default"),
+        ("host=a port=1 host=b port=2", "a:1,b:2||||Default"),
     ]);
 }
 
@@ -36,15 +37,15 @@ fn repeated_servers_form_a_list_as_in_earlier_releases() {
 fn each_form_means_what_it_means_to_libpq() {
     assert_meanings(&[
         // The parts of a URL.
-        ("postgres://db", "db:5432||||Prefer"),
-        ("postgresql://ada:secret@db:7/shop", "db:7|ada|secret|shop|Prefer"),
-        ("postgres://@db:/?", "db:5432||||Prefer"),
-        ("postgres://ada:@db/", "db:5432|ada|||Prefer"),
-        ("postgres://ada:a:b@db", "db:5432|ada|a:b||Prefer"),
-        ("postgres://a%40corp:s%2F%3F%27%5C@%64b/my%20shop", r"db:5432|a@corp|s/?'\|my shop|Prefer"),
-        ("postgres://ada:%FF@db", "db:5432|ada|\u{fffd}||Prefer"),
-        ("postgres://[::1]:7,[::2],db:8/shop", "::1:7,::2:5432,db:8|||shop|Prefer"),
-        ("postgres://%2Frun%2Fpostgresql/shop", "/run/postgresql:5432|||shop|Prefer"),
+        ("postgres://db", "db:5432||||Default"),
+        ("postgresql://ada:secret@db:7/shop", "db:7|ada|secret|shop|Default"),
+        ("postgres://@db:/?", "db:5432||||Default"),
+        ("postgres://ada:@db/", "db:5432|ada|||Default"),
+        ("postgres://ada:a:b@db", "db:5432|ada|a:b||Default"),
+        ("postgres://a%40corp:s%2F%3F%27%5C@%64b/my%20shop", r"db:5432|a@corp|s/?'\|my shop|Default"),
+        ("postgres://ada:%FF@db", "db:5432|ada|\u{fffd}||Default"),
+        ("postgres://[::1]:7,[::2],db:8/shop", "::1:7,::2:5432,db:8|||shop|Default"),
+        ("postgres://%2Frun%2Fpostgresql/shop", "/run/postgresql:5432|||shop|Default"),
         // An @ that ends no credentials.
         (
             "postgres:///shop?host=db&sslmode=verify-full&password=secret&user=ada@corp",
@@ -54,36 +55,36 @@ fn each_form_means_what_it_means_to_libpq() {
             "postgres://db:7/shop?user=ada@corp&password=s@cret&sslmode=require",
             "db:7|ada@corp|s@cret|shop|Require",
         ),
-        ("postgres://db/?password=secret&application_name=me@corp:1/x", "db:5432||secret||Prefer"),
+        ("postgres://db/?password=secret&application_name=me@corp:1/x", "db:5432||secret||Default"),
         ("postgres://ada:secret@db?application_name=me@corp&sslmode=require", "db:5432|ada|secret||Require"),
-        ("postgres://ada:secret@db:7/shop@corp", "db:7|ada|secret|shop@corp|Prefer"),
-        ("postgres://db/shop@corp", "db:5432|||shop@corp|Prefer"),
-        ("postgres://[::1]:7/shop@corp", "::1:7|||shop@corp|Prefer"),
+        ("postgres://ada:secret@db:7/shop@corp", "db:7|ada|secret|shop@corp|Default"),
+        ("postgres://db/shop@corp", "db:5432|||shop@corp|Default"),
+        ("postgres://[::1]:7/shop@corp", "::1:7|||shop@corp|Default"),
         // A ? that begins no parameters.
         (
             "postgres://ada:a?sslmode=x%20'@db/shop?sslmode=verify-full",
             "db:5432|ada|a?sslmode=x '|shop|VerifyFull",
         ),
-        ("postgres://ada:12?cret@db", "db:5432|ada|12?cret||Prefer"),
+        ("postgres://ada:12?cret@db", "db:5432|ada|12?cret||Default"),
         // A parameter replaces what came before it.
-        ("postgres://ada@db/shop?port=7", "db:7|ada||shop|Prefer"),
-        ("postgres://a:b@c:1/d?user=ada&password=secret&host=db&dbname=shop", "db:1|ada|secret|shop|Prefer"),
+        ("postgres://ada@db/shop?port=7", "db:7|ada||shop|Default"),
+        ("postgres://a:b@c:1/d?user=ada&password=secret&host=db&dbname=shop", "db:1|ada|secret|shop|Default"),
         ("postgres:///?host=b&sslmode=disable&sslmode=require&", "b:5432||||Require"),
-        ("postgres://ada:secret@db:7?password=&port=", "db:5432|ada|||Prefer"),
-        ("postgres://:7?host=/run/postgresql", "/run/postgresql:7||||Prefer"),
+        ("postgres://ada:secret@db:7?password=&port=", "db:5432|ada|||Default"),
+        ("postgres://:7?host=/run/postgresql", "/run/postgresql:7||||Default"),
         // Lists, and the names of parameters.
-        ("postgres:///shop?host=a,b&port=1,2", "a:1,b:2|||shop|Prefer"),
-        ("postgres://a,b?port=7", "a:7,b:7||||Prefer"),
-        ("postgres://db?hostaddr=127.0.0.1", "db:5432 (127.0.0.1)||||Prefer"),
+        ("postgres:///shop?host=a,b&port=1,2", "a:1,b:2|||shop|Default"),
+        ("postgres://a,b?port=7", "a:7,b:7||||Default"),
+        ("postgres://db?hostaddr=127.0.0.1", "db:5432 (127.0.0.1)||||Default"),
         ("postgres://db?ssl%6Dode=verify-full&u%73er=a+b", "db:5432|a+b|||VerifyFull"),
-        ("postgres://db?gssencmode=disable&client_encoding=UTF-8&ssl=true", "db:5432||||Require"),
+        ("postgres://db?gssencmode=disable&client_encoding=UTF-8&ssl=true", "db:5432||||Default"),
         ("postgres://db?sslmode=prefer&ssl=true", "db:5432||||Require"),
         ("postgres://db?target_session_attrs=primary&sslrootcert=system", "db:5432||||VerifyFull"),
         // Pairs.
-        ("host=a,b port=1,2 user=ada@corp", "a:1,b:2|ada@corp|||Prefer"),
+        ("host=a,b port=1,2 user=ada@corp", "a:1,b:2|ada@corp|||Default"),
         (r"sslmode = verify-full password='a?sslmode=x \'' host=db", "db:5432||a?sslmode=x '||VerifyFull"),
-        (r"user=a\ b\\ dbname='x\' host=\'other'host=db", r"db:5432|a b\||x' host='other|Prefer"),
-        ("user=a port=2\thost=b\nuser='' password=", "b:2||||Prefer"),
+        (r"user=a\ b\\ dbname='x\' host=\'other'host=db", r"db:5432|a b\||x' host='other|Default"),
+        ("user=a port=2\thost=b\nuser='' password=", "b:2||||Default"),
     ]);
 }
 
@@ -91,16 +92,39 @@ fn each_form_means_what_it_means_to_libpq() {
 fn harmless_forms_that_libpq_refuses_work() {
     assert_meanings(&[
         ("postgres://ada:se/cr+et=@db/shop?sslmode=require", "db:5432|ada|se/cr+et=|shop|Require"),
-        ("postgres://ada:/secret@db", "db:5432|ada|/secret||Prefer"),
-        ("postgres://ada:100%@db", "db:5432|ada|100%||Prefer"),
-        ("postgres://db?password=secret==", "db:5432||secret==||Prefer"),
-        (" postgres://db\n", "db:5432||||Prefer"),
+        ("postgres://ada:/secret@db", "db:5432|ada|/secret||Default"),
+        ("postgres://ada:100%@db", "db:5432|ada|100%||Default"),
+        ("postgres://db?password=secret==", "db:5432||secret==||Default"),
+        (" postgres://db\n", "db:5432||||Default"),
     ]);
 }
 
 #[test]
 fn asking_for_tls_keeps_the_check_of_the_certificate() {
     assert_meanings(&[("postgres://db?sslmode=verify-full&ssl=true", "db:5432||||VerifyFull")]);
+}
+
+#[test]
+fn beyond_loopback_the_certificate_is_verified_unless_the_user_sets_a_mode() {
+    let cases = [
+        ("", None, Mode::Prefer, Mode::VerifyFull),
+        ("", Some(""), Mode::Prefer, Mode::VerifyFull),
+        ("sslrootcert=ca.pem", None, Mode::Prefer, Mode::VerifyFull),
+        ("ssl=true", None, Mode::Require, Mode::VerifyFull),
+        ("ssl=true", Some("disable"), Mode::Require, Mode::Require),
+        ("ssl=true", Some("verify-full"), Mode::VerifyFull, Mode::VerifyFull),
+        ("", Some("verify-full"), Mode::VerifyFull, Mode::VerifyFull),
+        ("", Some("disable"), Mode::Disable, Mode::Disable),
+        ("sslmode=prefer", None, Mode::Prefer, Mode::Prefer),
+        ("sslmode=require", Some("disable"), Mode::Require, Mode::Require),
+    ];
+    for (pairs, variable, on_loopback, beyond) in cases {
+        let (_, tls) = settings::read(super::parse(pairs).unwrap(), variable).unwrap();
+        let modes = ["127.0.0.1", "::ffff:127.0.0.1", "192.0.2.1"]
+            .map(|address| tls.mode_for(address.parse().unwrap()));
+        assert_eq!(modes, [on_loopback, on_loopback, beyond], "{pairs} {variable:?}");
+    }
+    assert!(settings::read(Default::default(), Some("on")).unwrap_err().contains("PGSSLMODE"));
 }
 
 #[test]
@@ -125,7 +149,11 @@ fn a_wrong_or_unclear_form_is_refused_without_its_password() {
         ("postgres://db?user=secret%00", "zero byte"),
         ("postgres://db?user=secret%FF", "UTF-8"),
         ("postgres://db?host%3Dsecret%20user=ada", "invalid name"),
-        ("postgres://db?password=secret&colour=red", "`colour`"),
+        ("postgres://db?password=my&secret=red", "invalid name"),
+        ("postgres://db?password=my&secret=%00", "invalid name"),
+        ("host=db password=my secret=red", "invalid name"),
+        ("postgres://db?password=secret&ssl_mode=require", "did you mean `sslmode`?"),
+        ("postgres://db?password=secret&keepalives_count=3", "`keepalives_count`"),
         ("postgres://db?sslmode=secret", "invalid sslmode"),
         ("postgres://db?sslmode=", "invalid sslmode"),
         ("postgres://ada:secret@/shop", "names no host"),
@@ -149,7 +177,7 @@ fn both_forms_name_the_same_files() {
         "postgres://db/?sslrootcert=my%20ca.pem&sslcert=ada@corp.pem&sslkey=/keys/ada",
         "host=db sslrootcert='my ca.pem' sslcert=ada@corp.pem sslkey=/keys/ada",
     ] {
-        let tls = Database::parse(text).unwrap().tls;
+        let tls = Database::parse(&text.into()).unwrap().tls;
         assert_eq!(tls.private_roots(), Some("my ca.pem".as_ref()));
         assert_eq!((tls.certificate, tls.key), (Some("ada@corp.pem".into()), Some("/keys/ada".into())));
     }

@@ -7,6 +7,7 @@ mod json;
 
 use lovebird_columns::{Dialect, JsonSchema, Layout, Table};
 use lovebird_core::format::codec::Data;
+use lovebird_core::ports::secret::Secret;
 use lovebird_feeds::table::{Change, TableKey};
 use lovebird_feeds::{Feed, Service, SinkError, Source};
 use tokio_postgres::Client;
@@ -33,7 +34,7 @@ pub struct Load {
 
 impl Load {
     /// `config` is that of [`Postgres::new`]. `table` is plain text, so capitals, quotes and dots are part of the name.
-    pub fn new(config: impl Into<String>, table: impl Into<String>) -> Load {
+    pub fn new(config: impl Into<Secret>, table: impl Into<String>) -> Load {
         Load { sink: Postgres::new(config, |_, _, ()| {}), schema: None, table: table.into() }
     }
 

@@ -5,6 +5,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use lovebird_core::format::codec::Data;
+use lovebird_core::ports::secret::Secret;
 use lovebird_feeds::sources::{Changes, Connector, KeyedChange, Lost, SourceError, SourceFeed};
 use lovebird_feeds::table::{AnyTable, TableKey};
 
@@ -25,7 +26,7 @@ use super::{Reader, Settings, TablePosition};
 #[doc(alias("cdc", "logical_replication", "source"))]
 pub fn mirror<R: Data>(
     name: impl Into<String>,
-    config: impl Into<String>,
+    config: impl Into<Secret>,
     table: impl Into<String>,
 ) -> Mirror<R> {
     Mirror {

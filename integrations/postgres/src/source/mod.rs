@@ -44,6 +44,7 @@ mod wire;
 
 use std::time::{Duration, Instant};
 
+use lovebird_core::ports::secret::Secret;
 use lovebird_feeds::sources::{self, Changes, Connector, Incoming, SourceError};
 
 use batch::{Batch, Item};
@@ -77,7 +78,7 @@ struct Reader {
 #[derive(Clone)]
 struct Settings {
     name: String,
-    config: String,
+    config: Secret,
     table: String,
     publication: Publication,
     identity: Identity,
@@ -85,7 +86,7 @@ struct Settings {
 }
 
 impl Settings {
-    fn new(name: String, config: String, table: String, identity: Identity) -> Settings {
+    fn new(name: String, config: Secret, table: String, identity: Identity) -> Settings {
         Settings {
             publication: Publication::of_source(&name),
             name,

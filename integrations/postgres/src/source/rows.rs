@@ -4,6 +4,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+use lovebird_core::ports::secret::Secret;
 use lovebird_feeds::sources::{Changes, Connector, Incoming, Lost, RowChange, SourceError};
 use serde::de::DeserializeOwned;
 
@@ -23,7 +24,7 @@ use super::{ROW_MEMORY, Reader, Settings, TablePosition};
 #[doc(alias("cdc", "logical_replication", "source"))]
 pub fn rows<R: DeserializeOwned + Send + 'static>(
     name: impl Into<String>,
-    config: impl Into<String>,
+    config: impl Into<Secret>,
     table: impl Into<String>,
 ) -> Incoming<TableRows<R>> {
     rows_with_memory(name, config, table, ROW_MEMORY)
@@ -32,7 +33,7 @@ pub fn rows<R: DeserializeOwned + Send + 'static>(
 /// Like [`rows`], but a row may take so many bytes of memory, as with [`Mirror::with_row_memory`](crate::Mirror::with_row_memory).
 pub fn rows_with_memory<R: DeserializeOwned + Send + 'static>(
     name: impl Into<String>,
-    config: impl Into<String>,
+    config: impl Into<Secret>,
     table: impl Into<String>,
     bytes: usize,
 ) -> Incoming<TableRows<R>> {

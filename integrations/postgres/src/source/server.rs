@@ -1,5 +1,6 @@
 //! A connection for SQL, and what a source asks of the server as a whole.
 
+use lovebird_core::ports::secret::Secret;
 use lovebird_feeds::sources::SourceError;
 use tokio_postgres::Client;
 use tokio_postgres::types::{PgLsn, Type};
@@ -71,7 +72,7 @@ pub(super) struct Server {
 
 impl Server {
     /// Connects to the primary.
-    pub(super) async fn connect(config: &str) -> Result<Server, SourceError> {
+    pub(super) async fn connect(config: &Secret) -> Result<Server, SourceError> {
         // The settings are part of the login. Behind a pool, a `SET` would change the sessions of other programs.
         let mut database = Database::parse(config)?;
         let options = database.config.get_options().unwrap_or_default().to_owned();

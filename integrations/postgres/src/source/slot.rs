@@ -9,6 +9,7 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join4;
+use lovebird_core::ports::secret::Secret;
 use lovebird_feeds::sources::{Lost, SourceError};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{PgLsn, Type};
@@ -96,7 +97,7 @@ pub(super) async fn plan(server: &Server, publication: &Publication) -> Result<T
 
 /// The size of the WAL that the server keeps for the source's slot.
 pub(super) async fn retained_bytes(
-    config: &str,
+    config: &Secret,
     publication: &Publication,
     position: &TablePosition,
 ) -> Result<u64, SourceError> {

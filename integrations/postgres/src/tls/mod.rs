@@ -37,11 +37,11 @@ use certificate::{Certificate, Fault};
 /// The malformed roots that have had their warning, each by its file and its place. Each connection reads the file anew.
 static MALFORMED_ROOTS: Mutex<BTreeSet<(PathBuf, usize)>> = Mutex::new(BTreeSet::new());
 
-pub(crate) fn connector(settings: &TlsSettings) -> Result<MakeRustlsConnect, SinkError> {
+pub(crate) fn connector(settings: &TlsSettings, mode: Mode) -> Result<MakeRustlsConnect, SinkError> {
     let provider = crypto_provider();
     let verifier = Verifier {
-        roots: Roots::of(settings)?,
-        mode: settings.mode(),
+        roots: Roots::of(settings, mode)?,
+        mode,
         algorithms: provider.signature_verification_algorithms,
     };
     let builder = ClientConfig::builder_with_provider(provider)
@@ -111,8 +111,8 @@ enum Roots {
 }
 
 impl Roots {
-    fn of(settings: &TlsSettings) -> Result<Option<Roots>, SinkError> {
-        match (settings.private_roots(), settings.mode()) {
+    fn of(settings: &TlsSettings, mode: Mode) -> Result<Option<Roots>, SinkError> {
+        match (settings.private_roots(), mode) {
             (Some(file), _) => Ok(Some(Roots::Own(read_roots(file)?))),
             (None, Mode::VerifyFull) => {
                 Ok(Some(Roots::Public(RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() })))

@@ -11,6 +11,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use crate::failure::Failure;
+use crate::online::web_pages;
 
 pub(super) struct Metrics {
     /// When the archive was last found to be up to date, or else when the tool started.
@@ -70,7 +71,7 @@ pub(super) async fn serve(address: SocketAddr, metrics: watch::Receiver<Metrics>
         |error| Failure::File(format!("cannot listen on {address}: {error}; choose another --metrics"));
     let listener = TcpListener::bind(address).await.map_err(failure)?;
     let router = Router::new().route("/metrics", get(|| async move { metrics.borrow().render() }));
-    tokio::spawn(axum::serve(listener, router).into_future());
+    tokio::spawn(axum::serve(listener, web_pages::keep_out(router, address)).into_future());
     Ok(())
 }
 

@@ -1,12 +1,9 @@
 //! `dashboard`: serves the page at `/`, and the view that the page shows at `/view.json`. Neither can change the cluster.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use axum::Router;
-use axum::extract::Request;
-use axum::http::uri::Authority;
-use axum::http::{StatusCode, header};
-use axum::middleware::map_request;
+use axum::http::header;
 use axum::response::Html;
 use axum::routing::get;
 use serde_json::json;
@@ -15,7 +12,7 @@ use tokio::sync::watch;
 
 use super::view::Observer;
 use crate::failure::Failure;
-use crate::online::Cluster;
+use crate::online::{Cluster, web_pages};
 use crate::output::{Answer, Output};
 
 const PAGE: &str = concat!(
@@ -56,7 +53,7 @@ pub(crate) async fn dashboard(
         .route("/", get(Html(PAGE)))
         .route("/view.json", get(|| async move { (headers, view.borrow().clone()) }));
     if audience == Audience::ThisMachine {
-        router = router.layer(map_request(check_host));
+        router = web_pages::keep_out(router, address);
     }
     output.answer(&Answer {
         text: format!("The dashboard is at {url} until you press Ctrl-C."),
@@ -73,15 +70,4 @@ pub(crate) async fn dashboard(
         never = updates => never,
         ended = axum::serve(listener, router).into_future() => ended.map_err(failure),
     }
-}
-
-/// A foreign web site can point its own host name at loopback. Without this check, its scripts could read the view.
-async fn check_host(request: Request) -> Result<Request, (StatusCode, &'static str)> {
-    let authority =
-        request.headers().get(header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
-    let host = authority.as_ref().map_or("", |authority| authority.host().trim_matches(['[', ']']));
-    if host == "localhost" || host.parse::<IpAddr>().is_ok() {
-        return Ok(request);
-    }
-    Err((StatusCode::FORBIDDEN, "open this page at localhost, or start the dashboard with --insecure"))
 }

@@ -1,5 +1,5 @@
 //! An archive in a real S3 server on loopback. `.ci/run s3` sets `LOVEBIRD_MINIO` to the server's program, and
-//! `LOVEBIRD_S3_TOOL` to a tool with the feature `s3`.
+//! `LOVEBIRD_TEST_S3_TOOL` to a tool with the feature `s3`.
 //!
 //! Both programs get an environment of their own. The tool always has keys and a loopback endpoint, so it has no
 //! reason to ask anybody else.
@@ -74,7 +74,7 @@ impl Server {
              AWS_SECRET_ACCESS_KEY={SECRET} {settings} {} {arguments}",
             self.folder.display(),
             self.address,
-            env::var("LOVEBIRD_S3_TOOL").unwrap()
+            env::var("LOVEBIRD_TEST_S3_TOOL").unwrap()
         )
     }
 

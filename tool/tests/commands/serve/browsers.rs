@@ -24,8 +24,7 @@ fn a_foreign_page_cannot_write() {
         );
     }
     assert_eq!(post(&cluster, 1, "/queries", "", "\"tea\"").1["answer"], 0);
-    // A program without a list may serve other sites through CORS or a proxy.
-    assert_eq!(needs_consent.map(|headers| status(&cluster, headers)), [200; 3]);
+    assert_eq!(needs_consent.map(|headers| status(&cluster, headers)), [403; 3]);
 
     cluster.node(1).kill();
     cluster.node(1).flags.push("--trusted-origin=HTTPS://shop.example:443/".into());

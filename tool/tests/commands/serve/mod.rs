@@ -5,17 +5,32 @@ mod batches;
 mod browsers;
 mod json;
 mod mounts;
+mod names;
+mod secrets;
 mod security;
 mod settings;
+mod strangers;
 mod tenants;
 mod upgrade;
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use lovebird_tests::harness::{Cluster, program, until};
 use serde_json::{Value, json};
 
 const FLAGS: [&str; 2] = ["--election-ms", "1000"];
+
+/// The program of an example that is a package of its own.
+fn example(name: &str) -> PathBuf {
+    program::tool().with_file_name(name)
+}
+
+/// Each example that runs on `lovebird::serve`.
+fn servers() -> Vec<PathBuf> {
+    let packages = ["job-views", "lock-service", "log-server", "order-book", "sql-service", "wallet"];
+    [program::arithmetic()].into_iter().chain(packages.map(example)).collect()
+}
 
 fn stopped(size: u64) -> Cluster {
     stopped_with("seats", size)

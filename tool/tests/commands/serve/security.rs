@@ -23,7 +23,7 @@ fn beyond_loopback_http_needs_tls_and_a_role() {
         let certificates = Certificates::create_in(cluster.directory().join("certs"));
         cluster.node(1).http = lovebird_tests::harness::Http::new("0.0.0.0:8001");
         assert!(cluster.node(1).refusal().contains("--insecure-http"));
-        certificates.give_to(&mut cluster, 1, "");
+        certificates.require_at(&mut cluster, 1, "");
         start(&mut cluster);
         let statuses = |owner: &str, scheme: &str| {
             let curl = || curl_as(&certificates.flags(owner));
@@ -41,7 +41,7 @@ fn beyond_loopback_http_needs_tls_and_a_role() {
             cluster.node(1).kill();
             let before = cluster.node(1).output().len();
             cluster.node(1).program = program;
-            certificates.give_to(&mut cluster, 1, "--insecure-http --fresh");
+            certificates.require_at(&mut cluster, 1, "--insecure-http --fresh");
             start(&mut cluster);
             assert_eq!(cluster.http(1).get("/status").unwrap().status, 200);
             assert!(cluster.node(1).output()[before..].contains("plain HTTP"));

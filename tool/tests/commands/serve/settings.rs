@@ -29,18 +29,10 @@ fn start_with(cluster: &mut Cluster, variables: &[&str]) {
 fn a_variable_is_understood_or_named_in_a_warning() {
     let mut cluster = Cluster::stopped_shared(1, &[]);
     let data = "LOVEBIRD_DATA=\"volume\"";
-    let odd = [
-        data,
-        "LOVEBIRD_GROUP=8",
-        "\u{feff}lovebird_zone=a",
-        "LOVEBIRD_KEY_EXPIRY_MS=40000000000",
-        "RUST_LOG='info'",
-    ];
+    let odd = [data, "LOVEBIRD_KEY_EXPIRY_MS=40000000000", "RUST_LOG='info'"];
     start_with(&mut cluster, &odd);
     assert_eq!(post(&cluster, 1, "/", "\"first\"", "x+=1").0, 200);
-    for text in ["did you mean LOVEBIRD_GROUPS?", "did you mean LOVEBIRD_ZONE?", "--key-expiry-ms must be"] {
-        cluster.node(1).wait_for_line(text);
-    }
+    cluster.node(1).wait_for_line("--key-expiry-ms must be");
 
     // Earlier releases have put the data there.
     cluster.node(1).kill();

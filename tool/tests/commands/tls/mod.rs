@@ -43,8 +43,13 @@ impl Certificates {
         Tls::from_files(self.0.join("ca.pem"), certificate, key).unwrap()
     }
 
-    /// Makes the node use its certificate from its next start on.
+    /// Like [`Certificates::require_at`], but the harness can still ask the node for its status, which it does in plain HTTP.
     pub(crate) fn give_to(&self, cluster: &mut Cluster, id: u64, more_flags: &str) {
+        self.require_at(cluster, id, &format!("--insecure-http {more_flags}"));
+    }
+
+    /// Makes the node use its certificate from its next start on.
+    pub(crate) fn require_at(&self, cluster: &mut Cluster, id: u64, more_flags: &str) {
         let flags = format!("{} --election-ms 1000 {more_flags}", self.flags(&format!("node-{id}")));
         cluster.node(id).set_flags(&flags);
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use axum::extract::ConnectInfo;
 use axum::http::header::{CONNECTION, CONTENT_TYPE};
-use axum::http::{Request, StatusCode};
+use axum::http::{Request, StatusCode, Version};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture, Shared};
 use hyper::body::Incoming;
@@ -34,6 +34,7 @@ use crate::limits::{
 };
 use crate::sync::lock;
 use crate::tls::Security;
+use crate::web_pages::{InvalidOrigin, WebPages};
 
 /// A connection that has brought no request for this long since it opened is closed.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,6 +46,7 @@ pub struct WebServer {
     routes: axum::Router,
     port: SharedPort,
     security: Security,
+    trusted_origins: Vec<String>,
 }
 
 /// What all connections of a server share.
@@ -52,6 +54,7 @@ struct Site {
     routes: axum::Router,
     node: axum::Router,
     security: Security,
+    pages: WebPages,
     http: Builder<TokioExecutor>,
     /// One permit for each connection, which keeps files free for the log and the snapshots. A node may connect even if none is left.
     places: Arc<Semaphore>,
@@ -64,9 +67,15 @@ struct Site {
 }
 
 impl WebServer {
-    /// Creates the server. If the node listens on a port of its own, `port` has no node. `security` is the node's.
-    pub fn new(listener: TcpListener, routes: axum::Router, port: SharedPort, security: Security) -> Self {
-        WebServer { listener, routes, port, security }
+    /// Creates the server. If the node listens on a port of its own, `port` has no node. `security` and `trusted_origins` are the node's.
+    pub fn new(
+        listener: TcpListener,
+        routes: axum::Router,
+        port: SharedPort,
+        security: Security,
+        trusted_origins: Vec<String>,
+    ) -> Self {
+        WebServer { listener, routes, port, security, trusted_origins }
     }
 
     /// Serves until `closing` resolves. From then on, the program's open requests finish, and new ones are turned away. The node's
@@ -80,13 +89,18 @@ impl WebServer {
         node_has_left: BoxFuture<'static, ()>,
         program_requests: mpsc::Sender<()>,
     ) -> BoxFuture<'static, io::Result<()>> {
-        let WebServer { listener, routes, port, security } = self;
+        let WebServer { listener, routes, port, security, trusted_origins } = self;
+        let pages = match web_pages(&listener, &trusted_origins) {
+            Ok(pages) => pages,
+            Err(error) => return Box::pin(std::future::ready(Err(error))),
+        };
         let closing = closing.shared();
         let site = Arc::new(Site {
             // Without this call, axum would build the layers anew for each request, and a limit among them would count nothing.
             routes: routes.with_state(()),
             node: port.router().with_state(()),
             security,
+            pages,
             http: http(),
             places: Arc::new(Semaphore::new((files_max() / 2).min(Semaphore::MAX_PERMITS))),
             program_requests: Mutex::new(Some(program_requests)),
@@ -111,6 +125,11 @@ impl WebServer {
             Ok(())
         })
     }
+}
+
+fn web_pages(listener: &TcpListener, trusted: &[String]) -> io::Result<WebPages> {
+    let trusted = trusted.iter().map(|origin| origin.parse()).collect::<Result<_, InvalidOrigin>>();
+    Ok(WebPages::new(listener.local_addr()?.ip(), trusted.map_err(io::Error::other)?))
 }
 
 /// Answers each request with this status, and with a body like that of the program's other errors.
@@ -178,6 +197,8 @@ impl Site {
 
     async fn serve(self: Arc<Self>, greeted: Greeted) {
         let is_node = greeted.caller(None).is_ok_and(|caller| caller.node().is_some());
+        // Elsewhere, the program's own layers decide which pages may use its routes.
+        let judges_pages = self.pages.are_the_only_guard(greeted.is_plain());
         let Greeted { mut socket, address, certificate, has_chosen_http2, .. } = greeted;
         let is_stranger = certificate.is_none() && matches!(self.security, Security::Tls(_));
         let info = ConnectionInfo::new(address, certificate.map_or_default(|certificate| certificate.chain));
@@ -206,7 +227,17 @@ impl Site {
         let service = service_fn(|mut request: Request<Incoming>| {
             has_requested.store(true, Ordering::Relaxed);
             request.extensions_mut().insert(ConnectInfo(address));
-            if !request.uri().path().starts_with(PACKAGE) {
+            let is_for_node = request.uri().path().starts_with(PACKAGE);
+            // A node calls another by any name that the members have. No browser speaks HTTP/2 without TLS.
+            if judges_pages
+                && !(is_for_node && request.version() == Version::HTTP_2)
+                && let Err(foreign) = self.pages.check(&request, true)
+            {
+                let error =
+                    format!("{foreign}. If that site is yours, pass it to `NodeBuilder::trusted_origins`");
+                return refusal(StatusCode::FORBIDDEN, &error).call(request);
+            }
+            if !is_for_node {
                 return routes.clone().call(request);
             }
             *lock(&program_requests) = None;

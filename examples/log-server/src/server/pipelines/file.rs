@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
+use lovebird::security::Secret;
 use lovebird_postgres::{Destination, destination_of};
 use lovebird_webhook::Webhook;
 use serde::{Deserialize, Deserializer, de};
@@ -141,7 +142,7 @@ fn pipelines(bytes: &[u8], environment: Environment<'_>) -> Result<Vec<Pipeline>
                 .header(&header, &expand(&value, environment)?)
                 .map_err(|error| mistake(&value, error))?;
         }
-        let pipeline = pipeline(&name, &from, Outside::Webhook, url.get_ref(), String::new())?;
+        let pipeline = pipeline(&name, &from, Outside::Webhook, url.get_ref(), "".into())?;
         all.push((Pipeline { webhook: Some(webhook), ..pipeline }, name));
     }
 
@@ -172,7 +173,7 @@ fn pipeline(
     log: &Text,
     outside: Outside,
     address: &str,
-    url: String,
+    url: Secret,
 ) -> Result<Pipeline, Mistake> {
     // The name of a source becomes a part of names in PostgreSQL.
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "_-".contains(c);
@@ -211,10 +212,10 @@ fn conflict(earlier: &Pipeline, later: &Pipeline) -> Option<String> {
 }
 
 /// The connection string, and where it leads.
-fn connection(postgres: &Text, environment: Environment<'_>) -> Result<(String, Destination), Mistake> {
+fn connection(postgres: &Text, environment: Environment<'_>) -> Result<(Secret, Destination), Mistake> {
     let url = expand(postgres, environment)?;
     let destination = destination_of(&url).map_err(|error| mistake(postgres, error))?;
-    Ok((url, destination))
+    Ok((url.into(), destination))
 }
 
 fn sql_name(name: Text) -> Result<String, Mistake> {

@@ -5,6 +5,7 @@ pub mod file;
 use std::time::UNIX_EPOCH;
 
 use lovebird::feeds::{ItemId, LiveFeeds, SinkError, commands};
+use lovebird::security::Secret;
 use lovebird::tables::changes;
 use lovebird::{Client, Read, StartError};
 use lovebird_postgres::{Load, mirror};
@@ -23,7 +24,7 @@ pub struct Pipeline {
     /// See [`Route::address`].
     address: u64,
     /// The connection string of a source or a load. It may have a password.
-    url: String,
+    url: Secret,
     webhook: Option<Webhook>,
     /// An earlier load in the file that writes the same SQL table.
     neighbour: Option<String>,
@@ -66,12 +67,13 @@ impl Pipeline {
         let id = log.clone();
         match (&self.outside, self.webhook.clone()) {
             (Outside::Source { table, .. }, _) => {
-                let rows = mirror::<Value>(name, &self.url, table).with_any_row();
+                let rows = mirror::<Value>(name, self.url.clone(), table).with_any_row();
                 feeds.add_source(rows.into_table::<Table>(log.groups()))
             }
             (Outside::Load { schema, table, .. }, _) => {
-                let load =
-                    schema.iter().fold(Load::new(&self.url, table), |load, schema| load.in_schema(schema));
+                let load = schema
+                    .iter()
+                    .fold(Load::new(self.url.clone(), table), |load, schema| load.in_schema(schema));
                 let schema = move || schema_of(catalog.clone(), id.clone());
                 feeds.add(match log.kind {
                     Kind::Topic => {

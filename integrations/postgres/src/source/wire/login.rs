@@ -12,6 +12,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 
 use super::{READY, Refusal, Socket, Wire};
+use crate::clear_password::WITHHELD;
 use crate::connect::Route;
 use crate::hosts::Endpoint;
 use crate::source::hosting::Hosting;
@@ -81,7 +82,7 @@ async fn log_in<'a>(
         ("client_encoding", encoding),
     ]);
     wire.send(|out| frontend::startup_message(parameters, out)).await?;
-    authenticate(&mut wire, &server.user, server.route.config.get_password().unwrap_or_default()).await?;
+    authenticate(&mut wire, &server.user, &server.route).await?;
     while wire.next().await?.0 != READY {}
     let [process, started_at] =
         wire.query(&format!("{LIFT_TIMEOUTS}; SELECT pg_backend_pid(), {STARTED_AT}")).await?;
@@ -117,9 +118,11 @@ async fn open_socket(route: &Route) -> Result<Box<dyn Socket>, SourceError> {
     Ok(Box::new(connector.connect(socket).await?))
 }
 
-async fn authenticate(wire: &mut Wire, user: &str, password: &[u8]) -> Result<(), SourceError> {
+async fn authenticate(wire: &mut Wire, user: &str, route: &Route) -> Result<(), SourceError> {
+    let password = route.config.get_password().unwrap_or_default();
     match next_request(wire).await? {
         (ACCEPTED, _) => return Ok(()),
+        (CLEARTEXT, _) if !route.may_send_password => return Err(WITHHELD.into()),
         (CLEARTEXT, _) => wire.send(|out| frontend::password_message(password, out)).await?,
         (MD5, salt) => {
             let hash = md5_hash(user.as_bytes(), password, salt[..].try_into()?);
