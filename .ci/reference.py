@@ -136,14 +136,14 @@ def commands(program: Path, words: Sequence[str], top: Help | None = None) -> It
 def variable(program: Path, flag: str) -> str:
     """The environment variable of a server's flag, or nothing if the server does not read it.
 
-    A server rejects a variable that is not UTF-8 even before it prints its help. That shows which it reads.
+    A server calls a variable invalid if it is not UTF-8, and unknown if it does not read it.
     """
     name = "LOVEBIRD_" + flag.removeprefix("--").replace("-", "_").upper()
-    command = [str(program.resolve()), "node", "--help"]
+    command = [str(program.resolve()), "node"]
     result = subprocess.run(
         command, env={name.encode(): b"\xff"}, capture_output=True, check=False, timeout=60
     )
-    return f"`{name}`" if name.encode() in result.stderr else ""
+    return f"`{name}`" if f"invalid {name}".encode() in result.stderr else ""
 
 
 def server(program: Path) -> Iterator[str]:
