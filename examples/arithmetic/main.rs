@@ -85,7 +85,6 @@ fn run<S: http::Calculator>(
         .groups(GROUPS, 0)
         .routes(http::routes())
         .fast_failover()
-        .trusted_origins([])
         .suggestions(SUGGESTIONS)
         .stored_as("arithmetic", no_effect);
     if let Some(webhook) = webhook {

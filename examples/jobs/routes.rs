@@ -20,5 +20,5 @@ fn main() -> std::process::ExitCode {
     let routes = Router::new().route("/hello", get(flags.greeting)).route("/count", get(count));
     let day = std::time::Duration::from_hours(24);
     let server = Server::new(Tasks::default).recommended().idempotency_keys(100, day);
-    server.trusted_origins([]).routes(routes).run(command_line)
+    server.routes(routes).run(command_line)
 }

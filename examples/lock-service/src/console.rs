@@ -14,11 +14,7 @@ const LEASE: Duration = Duration::from_secs(20);
 const WAIT: Duration = Duration::from_secs(60);
 
 pub fn main() -> ExitCode {
-    Server::new(Locks::default)
-        .name("locks")
-        .recommended()
-        .trusted_origins([])
-        .main_with_console(7101, console)
+    Server::new(Locks::default).name("locks").recommended().main_with_console(7101, console)
 }
 
 async fn console(node: Node<Locks>, mut lines: Lines) {

@@ -14,11 +14,7 @@ const HELP: &str =
 const LIFETIME: Duration = Duration::from_secs(30);
 
 pub fn main() -> ExitCode {
-    Server::new(Book::default)
-        .name("order-book")
-        .recommended()
-        .trusted_origins([])
-        .main_with_console(7301, console)
+    Server::new(Book::default).name("order-book").recommended().main_with_console(7301, console)
 }
 
 async fn console(node: Node<Book>, mut lines: Lines) {

@@ -190,6 +190,6 @@ fn add(server: Server<NoService>, flags: &Flags, part: Part) -> Server<NoService
 
 pub fn main() -> ExitCode {
     let (command_line, flags) = CommandLine::parse::<Flags>("pgbench");
-    let server = Server::new(NoService::default).trusted_origins([]);
+    let server = Server::new(NoService::default);
     flags.with.iter().fold(server, |server, part| add(server, &flags, *part)).run(command_line)
 }

@@ -87,7 +87,6 @@ pub(crate) fn run_if_asked() -> Option<ExitCode> {
         SQL => Server::new(|| OnDisk::new(sql_service::Database))
             .name(SQL)
             .recommended()
-            .trusted_origins([])
             .routes(sql_service::http::routes())
             .query_path("/db/query")
             .probe_path("/readyz")

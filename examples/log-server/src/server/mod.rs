@@ -92,7 +92,6 @@ fn server(command_line: &CommandLine, flags: Flags) -> Result<Server<Catalog>, B
     let server = Server::new(Catalog::default)
         .recommended()
         .only_own_routes()
-        .trusted_origins([])
         .routes(http::routes(shared))
         .suggestions(SUGGESTIONS)
         .other_groups(Kind::Topic.noun(), 0, |_| Topic::default())

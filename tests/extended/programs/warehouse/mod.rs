@@ -158,5 +158,5 @@ pub fn main() -> ExitCode {
         }
         server = server.feed(load.records("extremes", source));
     }
-    server.trusted_origins([]).run(command_line)
+    server.run(command_line)
 }
