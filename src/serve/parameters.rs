@@ -149,6 +149,7 @@ impl fmt::Display for Shape {
 impl std::error::Error for Shape {}
 
 #[cfg(test)]
+#[allow(clippy::unwrap_used)]
 mod tests {
     use std::collections::BTreeMap;
 

@@ -79,7 +79,8 @@ mod tests {
         };
         let replace = |old| Change::Replace { old, node: 9, address: NEW.to_owned() };
         let shift = |node| Change::Move { node, address: NEW.to_owned() };
-        let cases: [(&[(NodeId, &str)], Change, bool); 10] = [
+        type Members = &'static [(NodeId, &'static str)];
+        let cases: [(Members, Change, bool); 10] = [
             (&[(1, HERE), (2, HERE)], add(3, NEW), false),
             (&[(1, HERE), (2, HERE)], add(3, "localhost:3"), true),
             (&[(1, HERE), (2, HERE), (3, HERE)], replace(3), false),

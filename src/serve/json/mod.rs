@@ -163,4 +163,5 @@ fn wrong_field(body: &[u8], check: Check) -> Option<String> {
 }
 
 #[cfg(test)]
+#[allow(clippy::unwrap_used)]
 mod tests;

@@ -93,7 +93,8 @@ fn an_archive_keeps_its_last_retention_and_everything_if_that_is_unknown() {
     let keep = || {};
     let forget = || fs::remove_dir_all(&folder).unwrap();
     let damage = || objects(&folder).iter().for_each(|object| fs::write(object, "damaged").unwrap());
-    let runs: [(&str, &dyn Fn(), &str, Option<f64>); 10] = [
+    type Run<'a> = (&'a str, &'a dyn Fn(), &'a str, Option<f64>);
+    let runs: [Run; 10] = [
         ("a new archive", &keep, "", Some(7.0 * DAY)),
         ("its default", &keep, "", Some(7.0 * DAY)),
         ("a longer time", &keep, "--keep-for forever", None),
