@@ -16,7 +16,7 @@ use lovebird_tests::in_memory::{
 };
 use lovebird_tests::network::{Fault, faulty_network};
 
-/// Node 1 stays the leader. A snapshot is due after ten records.
+/// Node 1 stays the leader. A snapshot is due after ten records. A replica that can undo a record would also capture its initial state.
 fn fetching(timeout: Duration) -> Config {
     let election = Duration::from_secs(5);
     Config {
@@ -24,6 +24,7 @@ fn fetching(timeout: Duration) -> Config {
         keep_records: 0,
         snapshot_fetch_timeout: Some(timeout),
         election,
+        failed_records: None,
         ..steady()
     }
 }

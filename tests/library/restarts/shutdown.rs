@@ -17,7 +17,7 @@ use lovebird_transport::MemoryNetwork;
 use super::single_node::{GatedSum, NodeSetup, add, block_with_command, block_with_query};
 use lovebird_tests::fake_node::empty_append;
 use lovebird_tests::in_memory::parts;
-use lovebird_tests::in_memory::{LONG, until};
+use lovebird_tests::in_memory::{LONG, stopping, until};
 use lovebird_tests::services::fragile::assert_skipped;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -152,7 +152,8 @@ async fn a_follower_shuts_down_while_openraft_waits_for_its_busy_state_machine()
     let route =
         Route { cluster: parts.identity.cluster, cluster_key: 0, group: 0, from: leader, to: follower };
     let machine = GatedSum::default();
-    let node = Node::open(machine.service(), parts, Config::default()).await.unwrap();
+    // Only in this mode is the queue of the state machine bounded.
+    let node = Node::open(machine.service(), parts, stopping(Config::default())).await.unwrap();
     node.join().await.unwrap();
     block_with_query(&node, &machine).await;
 

@@ -65,11 +65,12 @@ async fn a_subscriber_gets_heartbeats_while_the_state_is_written() {
 async fn subscribers_that_ask_for_the_state_together_share_one_copy() {
     let (mut cluster, gate) = start().await;
     let closed = gate.close();
+    let earlier = gate.arrivals();
     let mut subscribers = join_all((0..30).map(|_| ask_for_state(cluster.node(1)))).await;
     // A heartbeat shows that the subscriber waits for the state.
     join_all(subscribers.iter_mut().map(expect_heartbeat)).await;
     drop(closed);
     join_all(subscribers.into_iter().map(async |mut replies| expect_state(&mut replies).await)).await;
-    assert_eq!(gate.arrivals(), 1);
+    assert_eq!(gate.arrivals(), earlier + 1);
     cluster.kill_all().await;
 }

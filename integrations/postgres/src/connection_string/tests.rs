@@ -140,7 +140,7 @@ fn a_wrong_or_unclear_form_is_refused_without_its_password() {
         ("postgres://ada:12/secret@db", "%2F"),
         ("postgres://ada:my@secret@db", "%40"),
         ("postgres://ada@corp:secret@db", "%40"),
-        ("postgres://ada:secret/x?y=z@db", "`port`"),
+        ("postgres://ada:secret/x?y=z@db", "invalid name"),
         ("postgres://ada:secret", "`port`"),
         ("postgres://ada:secret@[::1", "IPv6"),
         ("postgres://ada:secret@[]", "IPv6"),
