@@ -3,16 +3,18 @@
 use std::fs;
 use std::process::Command;
 
-use lovebird_tests::harness::until;
+use lovebird_tests::harness::{Cluster, until};
 use lovebird_tests::own_process;
 
-use super::ledger::{self, Account, store_folders};
+use super::ledger::{Account, store_folders};
 
 const ENTRY_BYTES: u16 = 30_000;
 
 fn stops_and_continues(store: &str) {
     // A lone node cannot hide a broken store by copying another.
-    let mut cluster = ledger::cluster(1, store);
+    // In any other mode, it would skip the commands that do not fit.
+    let flags = ["--store", store, "--snapshot-records=30", "--keep-records=5", "--failed-records=stop"];
+    let mut cluster = Cluster::of("ledger", 1, &flags);
     let (node, account) = (cluster.node(1), Account::new("a"));
     let stores = node.data.join("stores");
     let run = |line: &[&str]| {
