@@ -171,8 +171,9 @@ async fn blocked_groups_delay_no_other() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_panic_stops_one_group_on_one_node_and_the_others_elect_a_leader() {
-    let cluster =
-        hooked(3, |id, number, _| assert!((id, number) != (1, 0), "this replica is broken")).in_place().await;
+    let mut cluster = hooked(3, |id, number, _| assert!((id, number) != (1, 0), "this replica is broken"));
+    cluster.config.failed_records = None;
+    let cluster = cluster.in_place().await;
     assert_eq!(cluster.leaders()[&FIRST], 1);
     let client = cluster.counts().await;
     write_to_all(&client, 1).await;

@@ -70,7 +70,9 @@ async fn a_bad_build_stays_unready_when_another_node_restarts() {
 async fn a_fixed_build_becomes_ready_while_clients_retry() {
     let poisoned =
         |group: &_| Counts::hooked(group, Arc::new(|command| assert!(*command != count("poison"))));
-    let mut cluster = defining(3, move |_| vec![GroupDefinition::new(NAME, 1, poisoned)]).in_place().await;
+    let mut cluster = defining(3, move |_| vec![GroupDefinition::new(NAME, 1, poisoned)]);
+    cluster.config.failed_records = None;
+    let mut cluster = cluster.in_place().await;
     let client = cluster.counts().await.with_timeout(Duration::from_millis(100));
     let load = tokio::spawn(async move {
         loop {

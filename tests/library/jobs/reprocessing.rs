@@ -210,7 +210,11 @@ async fn the_versions_go_on_if_the_operator_and_the_node_die_in_a_switch() {
 #[ignore = "slow"]
 async fn a_live_version_that_panics_is_replaced_only_by_force() {
     let outside = Outside::default();
-    let site = Site::start(1, [outside.version(1, 1), outside.version(2, 1)]).await;
+    let site = Site::start_with(1, |mut cluster| {
+        cluster.config.failed_records = None;
+        cluster.with_job(outside.version(1, 1)).with_job(outside.version(2, 1))
+    })
+    .await;
     let operator = site.cluster.operator().with_timeout(Duration::from_secs(5));
     let jobs = JobOperator::new(&operator);
     jobs.reprocess("counts", 2).await.unwrap();

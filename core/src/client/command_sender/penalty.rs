@@ -13,6 +13,7 @@ use crate::format::skip::skipped_replies;
 use crate::ports::queue::Queue;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::Outcome;
+use crate::ports::transport::refusal::Code;
 use crate::replica::guard::RATE_PERIOD;
 
 /// The times at which this client has learnt of its recent skips, the oldest first.
@@ -60,6 +61,8 @@ impl Penalty {
 fn has_skip(outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Committed { replies, .. } => skipped_replies(replies).any(|is_skipped| is_skipped),
+        // Such a refusal leaves a gap in the session, so the commands behind it must be sent again.
+        Outcome::NotCommitted(refusal) => refusal.code == Code::JustSkipped,
         Outcome::Parts(parts) => parts.iter().any(|part| has_skip(&part.outcome)),
         _ => false,
     }
