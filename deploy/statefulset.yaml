@@ -78,7 +78,8 @@ spec:
             - { name: LOVEBIRD_TLS_CERT, value: "/certs/node.pem" }
             - { name: LOVEBIRD_TLS_KEY, value: "/certs/node.key" }
           ports: [{ name: raft, containerPort: 7001 }, { name: https, containerPort: 8001 }]
-          # There is no liveness probe: a node that fails ends its process, and one with a large state may take long to start.
+          # There is no liveness probe: a node that cannot run ends its process, one that cannot serve still votes, and one with a
+          # large state may take long to start.
           readinessProbe: { httpGet: { path: /ready, port: 8001 }, periodSeconds: 2 }
           # The node keeps serving until the service has stopped sending it new requests.
           lifecycle: { preStop: { exec: { command: ["sleep", "5"] } } }

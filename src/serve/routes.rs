@@ -13,7 +13,7 @@ use axum::routing::{MethodRouter, post};
 use super::access::Access;
 use super::call::BodyLimit;
 use super::listener::Visitor;
-use super::{App, Call, Failure, json, parameters};
+use super::{App, Call, Failure, json};
 use crate::Service;
 use crate::embed::failure::Rejected;
 
@@ -52,7 +52,7 @@ pub(super) fn guarded(
         let checked = access.check(&visitor, &mut request);
         request.extensions_mut().insert(BodyLimit(body_bytes));
         async move {
-            let mut response = match checked.and_then(|()| check_report(&request)) {
+            let mut response = match checked {
                 Ok(()) => next.run(request.map(|body| open.receive(body))).await,
                 Err(refusal) => refusal.into_response(),
             };
@@ -83,16 +83,6 @@ pub(super) fn guarded(
         .method_not_allowed_fallback(refuse(StatusCode::METHOD_NOT_ALLOWED, "wrong method"))
         .layer(DefaultBodyLimit::max(body_bytes))
         .layer(from_fn(guard))
-}
-
-/// The routes that take no [`Call`]. `/health` and `/ready` take anything, because a refusal there would take the node out of service.
-fn check_report(request: &Request) -> Result<(), Failure> {
-    match request.uri().path() {
-        "/status" | "/metrics" | "/openapi.json" => {
-            parameters::check_undeclared(request.uri(), request.extensions())
-        }
-        _ => Ok(()),
-    }
 }
 
 pub(super) async fn command<S: Service>(State(app): State<App<S>>, call: Call) -> Result<Response, Failure> {

@@ -86,6 +86,12 @@ class Api(unittest.TestCase):
             [result] = self.cluster.results(1, "/db/query", [["SELECT ?", value]])
             self.assertEqual(result["values"], [[value]])
 
+    def test_atomic_makes_a_transaction(self) -> None:
+        self.cluster.results(1, "/db/execute", ["CREATE TABLE atoms (n)"])
+        self.cluster.request(1, "/db/execute?atomic=true", ["INSERT INTO atoms VALUES (1)", "NONSENSE"])
+        [result] = self.cluster.results(1, "/db/query", ["SELECT count(*) FROM atoms"])
+        self.assertEqual(result["values"], [[0]])
+
     def test_each_route_refuses_an_unknown_parameter(self) -> None:
         for path in ("/db/execute", "/db/request", "/db/query", "/db/load"):
             reply = self.cluster.request(1, f"{path}?transacton", ["SELECT 1"])

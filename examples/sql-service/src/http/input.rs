@@ -19,11 +19,11 @@ pub(super) struct Options(HashMap<String, String>);
 /// The parameters of rqlite. Its clients send some of them to every route.
 #[rustfmt::skip]
 const NAMES: &[&str] = &[
-    "q", "transaction", "level", "freshness", "associative", "blob_array", "raw_times", "timings", "pretty", "fmt", "compress",
+    "q", "transaction", "atomic", "level", "freshness", "associative", "blob_array", "raw_times", "timings", "pretty", "fmt", "compress",
     "noleader", "nonvoters", "ver",
     // These have no effect.
     "queue", "wait", "timeout", "db_timeout", "linearizable_timeout", "freshness_strict", "redirect", "retries", "noparse",
-    "norwrandom", "norwtime", "raft_index", "qualify_columns", "vacuum", "sync",
+    "norwrandom", "norwtime", "raft_index", "qualify_columns", "vacuum", "sync", "vtypes", "errors", "bypass",
 ];
 
 /// Reads a map, but tells `Parameters` its names as a struct does.

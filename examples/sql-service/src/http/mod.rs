@@ -15,7 +15,7 @@
 //!
 //! | parameter | effect |
 //! |---|---|
-//! | `transaction` | the first error ends the request, and undoes it |
+//! | `transaction`, `atomic` | the first error ends the request, and undoes it |
 //! | `level` | `none` reads this node's state, unless `freshness` is given. All other levels are linearizable |
 //! | `associative` | returns rows as objects |
 //! | `blob_array` | returns blobs as arrays, not in Base64 |
@@ -24,7 +24,7 @@
 //! | `pretty` | indents the JSON |
 //! | `timeout_ms` | 5 seconds by default, and ten minutes for each command of a load |
 //!
-//! Other parameters of rqlite, such as `queue`, have no effect. An unknown one is refused.
+//! Other parameters of rqlite, such as `queue`, have no effect. An unknown one is refused, and so is `tables`.
 
 mod input;
 mod output;
@@ -72,7 +72,7 @@ async fn execute(
     if statements.iter().all(is_explain) {
         return ask(&app, &options, &call, statements).await;
     }
-    let request = Request::new(statements, options.has("transaction"));
+    let request = Request::new(statements, options.has("transaction") || options.has("atomic"));
     let (_, done) = app.propose(&call, Command::Run(request)).await?;
     Ok(output::respond(done.reply, &options, start))
 }

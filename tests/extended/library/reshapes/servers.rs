@@ -64,6 +64,9 @@ fn going_back_asks_to_reset_the_feed_with_a_sink_and_no_link() {
     let resets: Vec<&str> = advice.lines().filter(|line| line.contains("feeds reset")).collect();
     assert_eq!(resets, ["  lovebird feeds reset report --from now --even-healthy"]);
     let (before_commands, _) = advice.split_once(resets[0]).unwrap();
-    assert!(before_commands.contains("mirrors a table, reset it with `--from state --even-healthy`"), "{advice}");
+    assert!(
+        before_commands.contains("mirrors a table, reset it with `--from state --even-healthy`"),
+        "{advice}"
+    );
     assert!(advice.contains("Do not reset links"), "{advice}");
 }

@@ -1,4 +1,4 @@
-//! An archive in a real S3 server on loopback. `.ci/run s3` sets `LOVEBIRD_MINIO` to the server's program, and
+//! An archive in a real S3 server on loopback. `.ci/run s3` sets `LOVEBIRD_TEST_MINIO` to the server's program, and
 //! `LOVEBIRD_TEST_S3_TOOL` to a tool with the feature `s3`.
 //!
 //! Both programs get an environment of their own. The tool always has keys and a loopback endpoint, so it has no
@@ -37,7 +37,7 @@ impl Server {
 
     fn start(&self) -> Process {
         let folder = self.folder.display();
-        let program = env::var("LOVEBIRD_MINIO").unwrap();
+        let program = env::var("LOVEBIRD_TEST_MINIO").unwrap();
         let line = format!(
             "-i HOME={folder} MINIO_ROOT_USER={USER} MINIO_ROOT_PASSWORD={SECRET} MINIO_UPDATE=off \
              MINIO_CALLHOME_ENABLE=off MINIO_BROWSER=off {program} server --quiet --address {} {folder}/data",

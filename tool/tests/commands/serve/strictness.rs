@@ -41,9 +41,8 @@ fn each_route_refuses_each_of_its_parameters_with_a_letter_too_many() {
         }
     }
     assert!(refused > 50, "{refused}");
-    for path in ["/status", "/metrics", "/openapi.json"] {
-        assert_refused(&cluster, "GET", &format!("{path}?prety"), "", "unknown parameter `prety`");
-    }
+    // No parameter changes a report, and the clients of rqlite and of monitoring systems add some.
+    assert_eq!(cluster.http(1).get("/status?pretty").unwrap().status, 200);
     assert_refused(&cluster, "POST", "/commands?keep-replies=false", "\"tea\"", "`keep-replies`");
 }
 
