@@ -109,8 +109,10 @@ impl Groups {
         if readiness.is_final {
             return;
         }
-        let running =
-            replicas.iter().map(|hosted| &hosted.instance).filter(|instance| instance.stop.get().is_none());
+        // A parked replica may have the whole log. But its node must stop the rollout of the build that has parked it.
+        let serves =
+            |instance: &&Arc<Instance>| instance.stop.get().is_none() && instance.stop.parking().is_none();
+        let running = replicas.iter().map(|hosted| &hosted.instance).filter(serves);
         // The directory's next entry may give this node a group, or make it a voter. So the directory must not lag at all.
         let is_current = |instance: &&Arc<Instance>| match instance.group {
             DIRECTORY_GROUP => has_caught_up(instance, 0) && self.local.get().index == directory.index,

@@ -75,7 +75,8 @@ impl Replica {
         let mut text = reason.to_string();
         if self.store.is_some() {
             text += &format!(
-                ". The store has kept the new results, so after a change of the build, also run `{}`",
+                ". The store has kept the new results, so going back is not enough. Also run `{}`, which needs a node whose store has \
+                 never had this change. If there is none, restore a backup, or accept the change",
                 self.repair_command()
             );
         }

@@ -1,11 +1,11 @@
 //! A build that contradicts acknowledged replies does not serve.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lovebird::settings::{Audit, Config};
-use lovebird::status::{Health, Stopped};
+use lovebird::status::{Health, ReplicaActivity, Stopped};
 use lovebird::{Context, FailedRecords, Read, StateMachine};
 use lovebird_storage::{Disk, Log, LogOptions};
 use lovebird_tests::in_memory::{ALL, Cluster, operator, until};
@@ -266,4 +266,36 @@ async fn a_failure_on_a_parked_replica_does_not_count_for_a_skip() {
     client.propose(0).await.unwrap_err();
     let failed = operator(&cluster, &[1]).failed_records().await.remove(0).1.unwrap();
     assert_eq!(Vec::from_iter(failed.iter().map(|record| (record.index, record.is_skipped))), [(2, false)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_with_a_parked_shard_is_not_ready_and_so_stops_a_rollout() {
+    let change = Arc::new(Mutex::new(Change::Nothing));
+    let of_shard = change.clone();
+    let mut cluster = Cluster::new(3, |_| Savings { balance: 0, change: Change::Nothing })
+        .with_config(former())
+        .with_groups("savings", 1, move |_| Savings { balance: 0, change: *of_shard.lock().unwrap() })
+        .started()
+        .await;
+    cluster.groups::<Savings>("savings").await.group(0).propose(150).await.unwrap();
+    let line = format!("\n2 {FORMER_BUILD:016x} ");
+    until("the shard has a receipt", || receipts(&cluster, 1).contains(&line).then_some(())).await;
+
+    for (build, config) in [(Change::RoundsUp, new()), (Change::Nothing, former())] {
+        cluster.shut_down(1).await;
+        *change.lock().unwrap() = build;
+        cluster.config = config;
+        cluster.restart(1).await;
+        if build == Change::Nothing {
+            until("the node is ready", || (cluster.node(1).health() == Health::Ready).then_some(())).await;
+            continue;
+        }
+        let is_parked = || {
+            let replicas = cluster.node(1).groups_report().replicas;
+            replicas.iter().any(|replica| matches!(replica.activity, ReplicaActivity::Stopped(_)))
+        };
+        until("the shard is parked", || is_parked().then_some(())).await;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        assert_ne!(cluster.node(1).health(), Health::Ready);
+    }
 }

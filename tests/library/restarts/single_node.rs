@@ -123,6 +123,8 @@ impl NodeSetup {
             election: ELECTION,
             snapshot_records,
             listens_before_founding: false,
+            // To undo a record, the replica would write its initial state, and meet the closed gate.
+            failed_records: None,
             ..Config::default()
         };
         let node = Node::open(machine.service(), parts, options).await.unwrap();

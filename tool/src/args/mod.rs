@@ -213,7 +213,7 @@ pub(crate) enum Offline {
 /// Says whether a new cluster takes the place of an old one.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Succession {
-    /// Make each node of the old cluster stop for good when it meets the new one. Leave this out for a trial.
+    /// Make each node of the old cluster stop for good when it meets the new one. Without this, an import makes a trial.
     /// Give an id, as `lovebird status --json` shows it, to name another cluster than the one that the data comes
     /// from.
     #[arg(long, value_name = "CLUSTER_ID", num_args = 0..=1, require_equals = true, value_parser = cluster_id)]
