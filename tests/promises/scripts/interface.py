@@ -116,7 +116,8 @@ class Tour(ExitStack):
     def flags(self, line: str, has_commands: bool = True) -> None:
         """Notes the commands and flags in the help, with their defaults and their possible values."""
         section = ""
-        for text in self.quietly(f"{line} -h").stdout.splitlines():
+        # If a flag is long, clap puts each description on a line of its own.
+        for text in re.sub(r"\n {10}(?=\S)", "  ", self.quietly(f"{line} -h").stdout).splitlines():
             section = text if text[:1].isalpha() else section
             if section == "Commands:" and (command := re.match(r"  ([a-z][\w-]*)", text)) and command[1] != "help":
                 self.note(line, [f"has the command {command[1]}"])
