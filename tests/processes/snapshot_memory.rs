@@ -107,7 +107,8 @@ fn a_follower_that_needs_purged_entries_gets_a_200_mib_snapshot_in_chunks() {
 
 #[tokio::main(worker_threads = 2)]
 async fn send_large_snapshot() {
-    let options = Config { snapshot_records: 1000, keep_records: 10, ..steady() };
+    // To undo a record, a replica would keep a copy of its initial state. The snapshot of this one has 200 MiB, too.
+    let options = Config { snapshot_records: 1000, keep_records: 10, failed_records: None, ..steady() };
     let mut cluster = on_machine::<Large>(3, options).await;
     let leader = cluster.leader().await;
     let behind = leader % 3 + 1;
