@@ -23,7 +23,7 @@ fn grow(mode: &str, has_tls: bool) {
     let certificates = has_tls.then(|| Certificates::create_in(folder.join("certs")));
     let tls = |owner| certificates.as_ref().map(|it| it.flags(owner)).unwrap_or_default();
     let start = |cluster: &mut Cluster, flags: &str| {
-        cluster.node(1).set_flags(&format!("--mode {mode} {} {flags}", tls("node-1")));
+        cluster.node(1).set_flags(&format!("--mode {mode} {} --insecure-http {flags}", tls("node-1")));
         cluster.node(1).start();
     };
     start(&mut cluster, "");
