@@ -27,6 +27,7 @@
 //! | 6 | records may be skipped; the budgets for keys and replies may be raised; the SQL layer has stricter rules |
 //! | 7 | a group may be drained |
 //! | 8 | each leader's records have a seed of their own |
+//! | 9 | keys are compact, and age by seen time; old verdicts of skips are forgotten; SQL's patterns keep the time limit |
 //!
 //! The library's version also decides which formats a node writes to its log, to its snapshots and to other nodes. A node writes a new
 //! format only when its version is in force. Until then, an older build can read everything that a newer build has written.
@@ -37,7 +38,7 @@ use crate::format::codec::{Bincode, Codec, CodecError};
 use crate::planted::{self, Bug};
 
 /// The newest version of the library's own rules. Each group switches to it as soon as all members support it, unless a hold is set.
-pub const LIBRARY_VERSION: u32 = 8;
+pub const LIBRARY_VERSION: u32 = 9;
 
 /// The version that links need.
 pub const LINKS_VERSION: u32 = 3;
@@ -58,6 +59,10 @@ pub const DRAIN_VERSION: u32 = 7;
 /// The version from which the seed of a record depends on its leader. New records then never get the random numbers of lost ones.
 #[doc(hidden)]
 pub const FORK_VERSION: u32 = 8;
+
+/// The version from which neither keys, nor the verdicts of skips, nor the work of one SQL function grow without a bound.
+#[doc(hidden)]
+pub const BOUNDS_VERSION: u32 = 9;
 
 /// The version of the library's rules, and the version of the service's rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
