@@ -264,7 +264,7 @@ pub enum Stopped {
         cause: String,
     },
     /// A new build gives other replies or events for old records than the former build has given. The replica serves nobody and takes no
-    /// snapshot, but its node stays up. So the former build can continue from the same data. A state on disk also needs a repair.
+    /// snapshot, but its node stays up. So the former build can continue from the same data.
     #[error(
         "this build changes history: the records {first} to {last} give other replies or events than before this start, so this replica \
          does not serve. Go back to the former build. Or keep the old behaviour, and put the change under a new `VERSION`. Or accept that \

@@ -294,7 +294,8 @@ impl Foundation {
 
     /// Returns the log index at which this replica has differed from a majority, if it has. It must not serve then.
     async fn recall_audit(&self, base: &Base) -> Result<Option<u64>, StartError> {
-        base.replica.expect(self.receipt_check());
+        let expected = base.replica.expect(self.receipt_check()).await;
+        expected.map_err(|error| base.stop.get().map_or(StartError::Storage(error), StartError::Stopped))?;
         let diverged_at = stored_suspension(&self.metadata, self.group, self.identity.id, self.config.audit);
         base.stop.suspend(diverged_at);
         // A state that was copied from another replica is no independent witness.
@@ -311,7 +312,8 @@ impl Foundation {
         let former_build =
             receipt.origin.map(|origin| origin.build).filter(|build| *build != self.config.build);
         // A parked replica takes no commands. So it could wait for ever for records that its log has lost.
-        let can_replay = receipt.last <= self.log.state().last_index;
+        let snapshot_index = self.snapshots.list().last().map_or(0, |newest| newest.index);
+        let can_replay = receipt.after == snapshot_index && receipt.last <= self.log.state().last_index;
         match former_build {
             Some(_) if former_build == self.config.accepts_changed_history => ReceiptCheck::Done,
             Some(_) if can_replay && self.config.audit == Audit::Stop => ReceiptCheck::Binding(receipt),

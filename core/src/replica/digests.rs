@@ -218,11 +218,12 @@ impl Digests {
         }
     }
 
-    /// Returns the new value.
-    pub(super) fn change_check(&self, change: impl FnOnce(ReceiptCheck) -> ReceiptCheck) -> ReceiptCheck {
-        let check = &mut lock(&self.state).check;
-        *check = change(*check);
-        *check
+    pub(super) fn check(&self) -> ReceiptCheck {
+        lock(&self.state).check
+    }
+
+    pub(super) fn set_check(&self, check: ReceiptCheck) {
+        lock(&self.state).check = check;
     }
 
     /// The receipt of the last run, if this run differs from it in a way that only deserves a warning.

@@ -60,12 +60,13 @@ impl Replica {
             // If a record must wait, try again when there is news about it, such as the verdict to skip it.
             if backlog.end == StepEnd::Stalled {
                 self.refuse_to_wait_during_start()?;
+                let awaits_repair = is_misfit || self.applying.last_contradicted().is_some();
                 tokio::select! {
                     biased;
                     reason = self.stop.wait() => return Err(reason),
                     () = self.gate().changes.after(changes) => {}
                     // Without a stall, the record only waits for its turn among the groups.
-                    () = runtime::sleep(TURN_INTERVAL), if !is_misfit && self.gate().stall().is_none() => {}
+                    () = runtime::sleep(TURN_INTERVAL), if !awaits_repair && self.gate().stall().is_none() => {}
                 }
             }
             if planted::is(Bug::DropRestInPlace) && self.applying.placement.allows() {

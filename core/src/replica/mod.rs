@@ -29,6 +29,7 @@ mod timer;
 pub(crate) mod tap;
 pub(crate) mod digests;
 pub(crate) mod receipt_check;
+mod dry_run;
 mod parking;
 mod drain;
 mod jobs;
@@ -137,6 +138,8 @@ struct AppliedState {
     undo: Mutex<Option<Undo>>,
     /// The reason why the current job has ended before a record that does not fit.
     misfit: Mutex<Option<Stopped>>,
+    /// The last record of the receipt that a [dry run](dry_run) has contradicted, or 0.
+    last_contradicted: AtomicU64,
     /// Whether the state may have entries that consensus has yet to pass to the replica.
     may_be_ahead: AtomicBool,
 }
@@ -165,6 +168,7 @@ impl AppliedState {
             reload: Mutex::default(),
             undo: Mutex::default(),
             misfit: Mutex::default(),
+            last_contradicted: AtomicU64::new(0),
             may_be_ahead: AtomicBool::new(false),
         }
     }

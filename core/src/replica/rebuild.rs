@@ -43,7 +43,7 @@ impl Replica {
             let mut scratch = AppliedState::new(live.origin, live.telemetry.clone(), live.supported);
             scratch.gate = Arc::new(live.gate.for_replay());
             let end = position.last.map_or(0, |last| last.raft_index + 1);
-            if let Err(error) = scratch.catch_up(machine.as_mut(), &*file, &*log, end) {
+            if let Err(error) = scratch.catch_up(machine.as_mut(), Some(&*file), &*log, end) {
                 halt(Stopped::Storage(error.to_string()));
             }
             *lock(&live.misfit) = lock(&scratch.misfit).take();
@@ -69,16 +69,20 @@ impl Replica {
 }
 
 impl AppliedState {
-    /// Restores `file`, and applies the entries before the raft index `end`. A state in memory ends early at a record that does not fit.
-    fn catch_up(
+    /// Restores `file`, and applies the entries before the raft index `end`. Without a file, begins at the log's first entry. A state in
+    /// memory ends early at a record that does not fit, and so does a dry run.
+    pub(super) fn catch_up(
         &self,
         machine: &mut dyn Machine,
-        file: &dyn SnapshotFile,
+        file: Option<&dyn SnapshotFile>,
         log: &dyn LogStore,
         end: u64,
     ) -> io::Result<()> {
-        self.restore(machine, file)?;
-        let mut next = file.meta().last_entry().raft_index + 1;
+        let mut next = 0;
+        if let Some(file) = file {
+            self.restore(machine, file)?;
+            next = file.meta().last_entry().raft_index + 1;
+        }
         while next < end {
             let entries = log.read(next..end, READ_BYTES)?;
             if entries.first().is_none_or(|first| first.header.raft_index != next) {

@@ -9,10 +9,7 @@
 //! The same build cannot have changed a rule. It is not deterministic, or the last run had damaged memory, which the replay has mended.
 
 use super::digests::Sums;
-use crate::ports::medium::{Origin, Receipt};
-
-/// The lower half of the build's number in a receipt that a store has contradicted.
-const LASTING: u64 = 0x6c61_7374;
+use crate::ports::medium::Receipt;
 
 /// How far a replica has come with the receipt of its last run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,15 +55,5 @@ impl ReceiptCheck {
             ReceiptCheck::Differs(receipt) | ReceiptCheck::Contradicted(receipt) => Some(receipt),
             _ => self.awaited(),
         }
-    }
-
-    /// A state on disk keeps what the replay has done, so going back to the former build does not undo it. A contradicted receipt then
-    /// gets a number that is no build's, and binds each later run. It depends only on the former build, so one number accepts the change
-    /// in all shards, on all nodes, and after any restart.
-    pub(super) fn made_lasting(self) -> Self {
-        let ReceiptCheck::Contradicted(receipt) = self else { return self };
-        let origin =
-            receipt.origin.map(|origin| Origin { build: origin.build >> 32 << 32 | LASTING, ..origin });
-        ReceiptCheck::Contradicted(Receipt { origin, ..receipt })
     }
 }

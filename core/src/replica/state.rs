@@ -165,7 +165,10 @@ impl Replica {
     /// Replaces the replica's state, sessions and position with those of a snapshot.
     pub(crate) async fn restore(&self, file: Arc<dyn SnapshotFile>) -> io::Result<()> {
         let bytes = file.id().length;
-        let has_diverged = self.stop.misfit().is_some();
+        // The replica's own snapshot, which each start restores, ends before the contradicted records.
+        let covers = |last: u64| last <= file.meta().numbering.last_index;
+        let has_diverged =
+            self.stop.misfit().is_some() || self.applying.last_contradicted().is_some_and(covers);
         let restoring = self.run(JobSize::Large, move |machine, applying| {
             let index = applying.restore(machine.as_mut(), &*file)?;
             applying.digests.iter().filter(|_| has_diverged).for_each(|digests| digests.disown(index));

@@ -122,6 +122,10 @@ impl Backlog {
                 applied.push(None);
                 continue;
             }
+            if applying.holds_back(&next.entry, machine) {
+                self.end = StepEnd::Stalled;
+                break;
+            }
             // Continue the entry in which the last job has ended, or begin the next one.
             let Some(mut step) = begun.take().or_else(|| Step::begin(applying, machine, next.clone())) else {
                 self.end = StepEnd::Stalled;

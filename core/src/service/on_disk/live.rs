@@ -140,6 +140,11 @@ impl LiveStore {
         self.last_purged(head) > head.outputs_after
     }
 
+    /// `false` at a start whose newest snapshot is an image, until the replica has imported that.
+    pub(crate) fn is_open(&self) -> bool {
+        lock(&self.current).is_some()
+    }
+
     pub(super) fn opened(&self) -> io::Result<Arc<Opened>> {
         lock(&self.current).as_ref().map(|(opened, _)| opened.clone()).ok_or_else(closed)
     }

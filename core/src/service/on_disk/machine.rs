@@ -30,6 +30,15 @@ use crate::service::{Erased, Model};
 /// Stored outputs are read about this many bytes at a time.
 const READ_BYTES: usize = 64 << 10;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Live,
+    /// Only repeats stored outputs.
+    Replay,
+    /// Applies further records and migrations in one transaction, which is never committed.
+    DryRun,
+}
+
 pub(super) struct DiskMachine {
     live: Arc<LiveStore>,
     /// The newest version that this build supports.
@@ -38,8 +47,7 @@ pub(super) struct DiskMachine {
     library: u32,
     /// Set while the replica applies the entries of an earlier cluster.
     token: Token,
-    /// A replay only repeats stored outputs.
-    is_replay: bool,
+    mode: Mode,
     /// The log index of the last record that was applied or repeated.
     index: u64,
     pending: Option<Pending>,
@@ -53,7 +61,13 @@ pub(super) struct DiskMachine {
 impl LiveStore {
     /// Creates a state machine from which a replay gets the outputs of old records.
     pub(crate) fn replay(self: &Arc<Self>, version: u32) -> Erased {
-        Erased(Box::new(DiskMachine { is_replay: true, ..DiskMachine::new(self.clone(), version) }))
+        Erased(Box::new(DiskMachine { mode: Mode::Replay, ..DiskMachine::new(self.clone(), version) }))
+    }
+
+    /// Creates a state machine that continues this store, but leaves no trace in it. A store has only one transaction, so the replica
+    /// must apply nothing until the result is dropped.
+    pub(crate) fn dry_run(self: &Arc<Self>, version: u32) -> Erased {
+        Erased(Box::new(DiskMachine { mode: Mode::DryRun, ..DiskMachine::new(self.clone(), version) }))
     }
 }
 
@@ -64,7 +78,7 @@ impl DiskMachine {
             version,
             library: 0,
             token: Token::default(),
-            is_replay: false,
+            mode: Mode::Live,
             index: 0,
             pending: None,
             stored: VecDeque::new(),
@@ -79,7 +93,7 @@ impl DiskMachine {
 
     /// Whether the next record is in the store already.
     fn repeats(&self) -> bool {
-        self.pending.is_none() && (self.is_replay || self.index < self.live.head().last.index)
+        self.pending.is_none() && (self.mode == Mode::Replay || self.index < self.live.head().last.index)
     }
 
     /// Turns a failure into a panic, which the interpreter catches. The open transaction is undone first.
@@ -93,7 +107,7 @@ impl DiskMachine {
         let text = match failure {
             Failure::Undecodable(error) => return Err(error),
             // The replica pauses before this record, and the next store has all earlier ones.
-            Failure::Store(error) if !self.is_replay && self.live.leaves_to_healer(&error) => {
+            Failure::Store(error) if self.mode == Mode::Live && self.live.leaves_to_healer(&error) => {
                 self.pending = None;
                 error.to_string()
             }
@@ -106,7 +120,7 @@ impl DiskMachine {
                 text
             }
             Failure::Store(error) => {
-                if self.is_replay {
+                if self.mode == Mode::Replay {
                     self.live.fail_if_damaged(&error)
                 } else {
                     self.pending = None;
@@ -133,7 +147,7 @@ impl DiskMachine {
             }
         })?;
         self.index = context.index();
-        if !self.is_replay {
+        if self.mode == Mode::Live {
             let mut bytes = replies.len() - start;
             context.with_events(|events| bytes += events.len());
             self.live.output_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
@@ -155,6 +169,16 @@ impl DiskMachine {
             Ok(())
         });
         done.expect("each pending command has been decoded before");
+    }
+
+    /// All that the service sees of a commit. The transaction stays open.
+    fn pretend_to_commit(&mut self, seed: ClusterId, versions: Versions) -> Result<(), Failure> {
+        if self.pending.is_none() && self.live.head().version >= versions.service {
+            return Ok(());
+        }
+        let pending = self.pending.get_or_insert_with(|| Pending::new(&self.live));
+        pending.migrate(seed, versions)?;
+        pending.update_next_wake(seed)
     }
 
     fn repeat(&mut self, context: &Context, replies: &mut BytesMut) -> io::Result<()> {
@@ -257,11 +281,11 @@ impl Machine for DiskMachine {
     }
 
     fn repeats_outputs(&self) -> bool {
-        self.is_replay
+        self.mode == Mode::Replay
     }
 
     fn store(&self) -> Option<&Arc<LiveStore>> {
-        (!self.is_replay).then_some(&self.live)
+        (self.mode == Mode::Live).then_some(&self.live)
     }
 
     fn apply(
@@ -315,6 +339,10 @@ impl Machine for DiskMachine {
     }
 
     fn postpone_commit(&mut self, version: u32) -> bool {
+        // A postponed commit shows its outputs to other threads.
+        if self.mode == Mode::DryRun {
+            return false;
+        }
         let (seed, mut is_postponed) = (self.seed(), false);
         if !self.live.postponed.take_query() && self.live.head().version >= version {
             self.between_records(|this| {
@@ -328,6 +356,9 @@ impl Machine for DiskMachine {
     fn commit(&mut self, version: u32) {
         let (seed, versions) = (self.seed(), Versions { library: self.library, service: version });
         self.between_records(|this| {
+            if this.mode == Mode::DryRun {
+                return this.pretend_to_commit(seed, versions);
+            }
             this.pending.take().map_or(Ok(()), |pending| pending.commit(seed))?;
             if this.live.head().version < version {
                 let mut migration = Pending::new(&this.live);
@@ -369,7 +400,7 @@ impl Machine for DiskMachine {
     fn restore(&mut self, _: u32, input: &mut dyn Read) -> io::Result<()> {
         let checkpoint = self.live.read_checkpoint(input)?;
         (self.index, self.stored) = (checkpoint.index, VecDeque::new());
-        if self.is_replay {
+        if self.mode != Mode::Live {
             return Ok(());
         }
         if checkpoint.has_image {

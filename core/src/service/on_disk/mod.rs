@@ -25,7 +25,7 @@
 //! | `healing` | replaces a damaged store while its replica runs |
 //! | `pace` | makes a copy give way to the log |
 //! | `blocks`, `pipe`, `streamed` | a streamed image: its bytes, its way between threads, and its export and import |
-//! | `machine` | applies records, or repeats their stored outputs |
+//! | `machine` | applies records, for good or in a dry run, or repeats their stored outputs |
 //! | `pending`, `postponed` | the records since the last commit, and what other threads know of them |
 //! | `redo` | the commits since the last sync, for a store that loses them when it ends a call |
 //! | `reshaped` | builds the store of a new group in a reshape |

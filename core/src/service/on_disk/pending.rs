@@ -151,7 +151,23 @@ impl Pending {
     pub(super) fn migrate(&mut self, seed: ClusterId, versions: Versions) -> Result<(), Failure> {
         let _watch = self.live.watch_disk();
         let mut open = self.take_open()?;
+        let first_version = self.head.version + 1;
         super::machine::migrate(&mut *open.transaction, &mut self.head, seed, versions, None)?;
+        self.open = Some(open);
+        // In a dry run, commands follow in the same transaction. If one of them rolls it back, the migrations are repeated, too.
+        for version in first_version..=self.head.version {
+            self.records.push(Applied {
+                context: self.head.context(seed).with_version(version).with_library_version(versions.library),
+                call: Some(Call::Migration),
+                outputs_start: self.outputs.len(),
+            });
+        }
+        Ok(())
+    }
+
+    pub(super) fn update_next_wake(&mut self, seed: ClusterId) -> Result<(), Failure> {
+        let mut open = self.take_open()?;
+        self.head.next_wake = contained(|| open.transaction.next_wake(&self.head.context(seed)))?;
         self.open = Some(open);
         Ok(())
     }
@@ -172,9 +188,7 @@ impl Pending {
             crate::sometimes!("a store commits, because its disk has little room");
             return Ok(false);
         }
-        let mut open = self.take_open()?;
-        self.head.next_wake = contained(|| open.transaction.next_wake(&self.head.context(seed)))?;
-        self.open = Some(open);
+        self.update_next_wake(seed)?;
         if self.live.postponed.extend_to(&self.outputs) {
             self.live.changed.notify_one();
         }
