@@ -23,6 +23,7 @@ use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
 use crate::peers::shares::Shares;
 use crate::ports::log_store::LogStore;
+use crate::ports::medium::Receipt;
 use crate::ports::queue::Queue;
 use crate::ports::room::{Room, Volume};
 use crate::ports::runtime::{self, Signal, Worker};
@@ -210,6 +211,10 @@ impl Foundation {
         let mut replica =
             Replica::new(identity, *group, machine, config.snapshot_policy(), digests, stop, surroundings);
         replica.library_version = config.library_version;
+        // The nodes of a test cluster have no build, so their receipts bind no later run.
+        if let Some(upkeep) = self.upkeep.as_ref().filter(|_| config.build != 0) {
+            replica.note_receipts_in(upkeep.medium.clone(), identity.id.incarnation, config.build);
+        }
 
         // The directory and a topic run none of the user's code, so no record can fail there.
         let failed_records = config.failed_records.filter(|_| !self.is_directory() && !replica.is_topic);
@@ -306,17 +311,27 @@ impl Foundation {
 
     /// The replay must give the replies of the last run, unless a repair has just replaced the state.
     fn receipt_check(&self) -> ReceiptCheck {
-        let stored = self.upkeep.as_ref().and_then(|upkeep| upkeep.receipts.get(&self.group).copied());
-        let own = stored.filter(|receipt| receipt.incarnation == self.identity.id.incarnation);
-        let Some(receipt) = own.filter(|_| self.mend != Mend::State) else { return ReceiptCheck::Done };
+        let Some(upkeep) = self.upkeep.as_ref().filter(|_| self.mend != Mend::State) else {
+            return ReceiptCheck::Done;
+        };
+        let snapshot_index = self.snapshots.list().last().map_or(0, |newest| newest.index);
+        let last_index = self.log.state().last_index;
+        // A parked replica takes no commands. So it could wait for ever for records that its log has lost.
+        let can_replay = |receipt: &Receipt| receipt.after == snapshot_index && receipt.last <= last_index;
+        // After the end of a process, the latest receipt covers more. After a power loss, the saved one may.
+        let longest = [&upkeep.latest_receipts, &upkeep.receipts]
+            .into_iter()
+            .filter_map(|receipts| receipts.get(&self.group).copied())
+            .filter(|receipt| receipt.incarnation == self.identity.id.incarnation)
+            .max_by_key(|receipt| (can_replay(receipt), receipt.last));
+        let Some(receipt) = longest else { return ReceiptCheck::Done };
         let former_build =
             receipt.origin.map(|origin| origin.build).filter(|build| *build != self.config.build);
-        // A parked replica takes no commands. So it could wait for ever for records that its log has lost.
-        let snapshot_index = self.snapshots.list().last().map_or(0, |newest| newest.index);
-        let can_replay = receipt.after == snapshot_index && receipt.last <= self.log.state().last_index;
         match former_build {
             Some(_) if former_build == self.config.accepts_changed_history => ReceiptCheck::Done,
-            Some(_) if can_replay && self.config.audit == Audit::Stop => ReceiptCheck::Binding(receipt),
+            Some(_) if can_replay(&receipt) && self.config.audit == Audit::Stop => {
+                ReceiptCheck::Binding(receipt)
+            }
             _ => ReceiptCheck::Pending(receipt),
         }
     }

@@ -1,12 +1,15 @@
 //! Saves digests of the replies that a node's replicas have given. At its next start, the node applies the same records again. If they give
-//! other replies then, a new build has changed a rule without a new version ([`crate::replica::receipt_check`]).
+//! other replies then, a new build has changed a rule without a new version ([`crate::replica::receipt_check`]). Each replica
+//! also writes its latest receipt before it replies, but without a sync.
 //!
 //! The same file says how far the log was synced, with or without the audit. Only that shows a log whose end was
 //! replaced by zeros.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::mender::Mender;
+use crate::format::identity::GroupId;
 use crate::instance::Instance;
 use crate::ports::medium::Receipts;
 use crate::ports::runtime;
@@ -36,24 +39,46 @@ pub(super) async fn save_last(mender: &Mender) {
 
 /// Returns whether the receipts were saved.
 async fn save(mender: &Mender, receipts: Receipts) -> bool {
-    let saved = mender.upkeep.on_disk(move |medium| medium.save_receipts(&receipts)).await;
-    saved.inspect_err(|error| tracing::debug!(%error, "cannot save the receipts")).is_ok()
+    let is_void = void_groups(mender);
+    let saving = mender.upkeep.on_disk(move |medium| {
+        medium.save_receipts(&receipts)?;
+        medium.forget_latest_receipts(&is_void)
+    });
+    saving.await.inspect_err(|error| tracing::debug!(%error, "cannot save the receipts")).is_ok()
 }
 
 fn collect(mender: &Mender, saved: &Receipts) -> Receipts {
     // A group that has not started yet keeps its receipt.
     let mut receipts = saved.clone();
     for servers in mender.replicas() {
-        let Instance { group, identity, replica, stop, .. } = &*servers.instance;
-        let digests = replica.digests().filter(|_| !stop.is_overruled());
-        let (incarnation, build) = (identity.id.incarnation, servers.audit.build);
-        match digests.and_then(|digests| digests.receipt(incarnation, build, replica.snapshot_index())) {
+        let Instance { group, identity, replica, .. } = &*servers.instance;
+        let incarnation = identity.id.incarnation;
+        let build = servers.audit.build;
+        match replica
+            .digests()
+            .and_then(|digests| digests.receipt(incarnation, build, replica.snapshot_index()))
+        {
             Some(receipt) => receipts.insert(*group, receipt),
             None => receipts.remove(group),
         };
     }
-    if let Some(directory) = mender.groups.upgrade().map(|groups| groups.local_directory()) {
-        receipts.retain(|group, _| directory.deleted_name_of(*group).is_none());
-    }
+    let is_void = void_groups(mender);
+    receipts.retain(|group, _| !is_void(*group));
     receipts
+}
+
+/// Tells the groups whose replies bind no later run: their replica has no audit or was overruled, or they were deleted.
+fn void_groups(mender: &Mender) -> impl Fn(GroupId) -> bool + Send + use<> {
+    let unsound: BTreeSet<GroupId> = mender
+        .replicas()
+        .iter()
+        .map(|servers| &servers.instance)
+        .filter(|instance| instance.replica.digests().is_none() || instance.stop.is_overruled())
+        .map(|instance| instance.group)
+        .collect();
+    let directory = mender.groups.upgrade().map(|groups| groups.local_directory());
+    move |group| {
+        unsound.contains(&group)
+            || directory.as_ref().is_some_and(|directory| directory.deleted_name_of(group).is_some())
+    }
 }

@@ -54,15 +54,23 @@ pub(crate) struct Upkeep {
     pub(crate) is_automatic: bool,
     /// Raised when a read of the log has failed.
     pub(crate) failed_reads: Arc<Signal>,
-    /// The receipts of the last run.
+    /// The receipts that the last run has saved.
     pub(crate) receipts: Receipts,
+    /// Those that it has noted before each reply, without a sync.
+    pub(crate) latest_receipts: Receipts,
 }
 
 impl Upkeep {
     pub(crate) async fn open(Repairs { medium, is_automatic, .. }: Repairs) -> Arc<Upkeep> {
-        let mut upkeep =
-            Upkeep { medium, is_automatic, failed_reads: Arc::default(), receipts: Receipts::new() };
-        upkeep.receipts = upkeep.on_disk(|medium| medium.load_receipts()).await;
+        let mut upkeep = Upkeep {
+            medium,
+            is_automatic,
+            failed_reads: Arc::default(),
+            receipts: Receipts::new(),
+            latest_receipts: Receipts::new(),
+        };
+        (upkeep.receipts, upkeep.latest_receipts) =
+            upkeep.on_disk(|medium| (medium.load_receipts(), medium.load_latest_receipts())).await;
         Arc::new(upkeep)
     }
 

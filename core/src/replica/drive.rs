@@ -46,6 +46,7 @@ impl Replica {
             let changes = self.gate().changes.count();
             let job = self.run_in_transaction(size, move |machine, applying| {
                 let applied = backlog.apply_some(applying, machine.as_mut());
+                applying.note_receipt();
                 (backlog, applied)
             });
             let (rest, applied) = self.watched(job).await?;

@@ -28,6 +28,7 @@ pub(crate) mod migration;
 mod timer;
 pub(crate) mod tap;
 pub(crate) mod digests;
+mod latest_receipt;
 pub(crate) mod receipt_check;
 mod dry_run;
 mod parking;
@@ -49,7 +50,7 @@ pub(crate) mod stop;
 
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Notify, oneshot};
@@ -81,6 +82,7 @@ use guard::{Gate, Reload, Undo};
 use interpreter::Fault;
 pub(crate) use jobs::JobSize;
 use jobs::Placement;
+use latest_receipt::ReceiptWriter;
 pub(crate) use reads::{Ask, Readable};
 use snapshot_policy::{Amount, Growth};
 use tap::Tap;
@@ -130,6 +132,8 @@ struct AppliedState {
     tap: Arc<Tap>,
     /// `None` if the audit is off.
     digests: Option<Arc<Digests>>,
+    /// Empty if the replica has no data directory, or no build.
+    receipt_writer: OnceLock<ReceiptWriter>,
     /// The entry that is partly applied.
     begun: Mutex<Option<apply::Step>>,
     gate: Arc<Gate>,
@@ -163,6 +167,7 @@ impl AppliedState {
             events: Arc::default(),
             tap: Arc::default(),
             digests: None,
+            receipt_writer: OnceLock::new(),
             begun: Mutex::default(),
             gate: Arc::default(),
             reload: Mutex::default(),
@@ -417,6 +422,7 @@ impl Replica {
         self.growth.cover(applied);
         lock(&self.applying.reload).iter().for_each(|reload| *lock(&reload.initial) = None);
         self.digests().inspect(|digests| digests.anchor(index));
+        self.begin_receipt_after(index);
     }
 
     /// Whether the node has stopped.

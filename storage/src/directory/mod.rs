@@ -15,6 +15,7 @@
 //! | `log/` | the log ([`crate::log`]) |
 //! | `snapshots/` | the snapshots ([`crate::snapshot`]) |
 //! | `snapshots/types` | the names and positions in the services' types; see `types.rs`. May be missing |
+//! | `snapshots/latest-receipts` | like `receipts`, but written before each reply, and never synced. May be missing |
 //! | `snapshots/fork` | says that a restore, a rescue or a reshape has made the cluster; see `fork.rs`. May be missing |
 //! | `snapshots/real` | an empty file: the cluster is no trial any more; see `fork.rs` |
 //! | `stores/` | the states on disk; see `stores.rs`. Missing if all states are in memory |
@@ -34,6 +35,7 @@ pub(crate) mod audit;
 pub mod fork;
 pub mod joining;
 pub(crate) mod receipts;
+pub(crate) mod latest_receipts;
 pub(crate) mod skips;
 pub(crate) mod subscribers;
 pub(crate) mod text_file;

@@ -6,10 +6,11 @@ use std::{fmt, io};
 
 use lovebird_core::format::entry::{Entry, EntryId};
 use lovebird_core::format::identity::{GroupId, Identity};
-use lovebird_core::ports::medium::{Medium, Receipts, Scrubbed};
+use lovebird_core::ports::medium::{Medium, Receipt, Receipts, Scrubbed};
 use lovebird_core::ports::room::Volume;
 
 use crate::directory::identity::IDENTITY;
+use crate::directory::latest_receipts::LatestReceipts;
 use crate::directory::volume::DataVolume;
 use crate::directory::{self, SNAPSHOTS, receipts, text_file};
 use crate::disk::Disk;
@@ -24,7 +25,8 @@ pub struct OpenFiles {
     path: PathBuf,
     identity: Option<Identity>,
     scrub: Scrub,
-    /// Locked during each change of a file.
+    latest_receipts: LatestReceipts,
+    /// Locked during each change of another file.
     is_open: Mutex<bool>,
 }
 
@@ -33,6 +35,7 @@ impl OpenFiles {
     pub fn new(disk: Arc<dyn Disk>, path: &Path, identity: Option<Identity>, log: Log) -> Self {
         OpenFiles {
             scrub: Scrub::new(log, disk.clone()),
+            latest_receipts: LatestReceipts::open(disk.clone(), path),
             disk,
             path: path.into(),
             identity,
@@ -103,7 +106,20 @@ impl Medium for OpenFiles {
         self.change(|disk| receipts::write(disk, &self.path, self.scrub.synced(), all))
     }
 
+    fn load_latest_receipts(&self) -> Receipts {
+        self.latest_receipts.all()
+    }
+
+    fn note_receipt(&self, group: GroupId, receipt: Receipt) -> io::Result<()> {
+        self.latest_receipts.note(group, receipt)
+    }
+
+    fn forget_latest_receipts(&self, which: &dyn Fn(GroupId) -> bool) -> io::Result<()> {
+        self.latest_receipts.forget(which)
+    }
+
     fn close(&self) {
+        self.latest_receipts.close();
         *lock(&self.is_open) = false;
     }
 }
