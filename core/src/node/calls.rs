@@ -19,6 +19,7 @@ use crate::format::link::{LinkCursor, LinkId};
 use crate::format::model::Model;
 use crate::format::position::Position;
 use crate::format::skip::{RecordId, Verdict, Verdicts};
+use crate::monitoring::troubles::Trouble;
 use crate::ports::access::Action;
 use crate::ports::extension::{Backlog, Extension};
 use crate::ports::runtime::{self, lock};
@@ -138,6 +139,11 @@ impl Handler {
     }
 
     async fn has_majority(&self, _: GroupId) -> TransportResult<bool> {
+        let stop = &self.instance.stop;
+        // A parked replica serves nobody. But it votes, and keeps the lead if all others are parked, too.
+        if stop.get().is_none() && stop.parking().is_some() {
+            return Ok(self.instance.troubles().iter().all(|trouble| trouble != Trouble::NoLeader));
+        }
         Ok(matches!(self.health(), Health::Ready | Health::CatchingUp))
     }
 

@@ -435,6 +435,11 @@ impl Replica {
         self.stop.suspension().is_some()
     }
 
+    /// The reason why this replica is [parked](parking), if it is.
+    pub(crate) fn parking(&self) -> Option<Stopped> {
+        self.stop.parking()
+    }
+
     /// Waits until the entry with raft index `number` is applied.
     pub(crate) async fn wait_applied(&self, raft_index: u64) {
         self.applied.wait(raft_index).await;

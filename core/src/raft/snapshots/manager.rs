@@ -145,10 +145,16 @@ impl SnapshotManager {
                 Err(Failure::NotWritten(error)) => {
                     let next = pause.map_or(RETRY_MIN, |pause| (pause * 2).min(RETRY_MAX));
                     pause = Some(next);
-                    self.report(&error, next);
+                    // A parked replica takes no snapshot on purpose, and has reported the cause.
+                    let refusal = match self.maker.replica.parking() {
+                        Some(reason) => reason.summary(),
+                        None => {
+                            self.report(&error, next);
+                            "no snapshot could be taken; the log of this node says why"
+                        }
+                    };
                     for request in requests.drain(..) {
-                        let refusal = "no snapshot could be taken; the log of this node says why".to_owned();
-                        let _ = request.done.send(Err(TransportError::refusal(refusal)));
+                        let _ = request.done.send(Err(refused(refusal)));
                     }
                     requests.extend(self.wait_to_retry(next, disk).await);
                 }
