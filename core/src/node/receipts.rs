@@ -1,9 +1,10 @@
 //! Saves digests of the replies that a node's replicas have given. At its next start, the node applies the same records again. If they give
-//! other replies then, a new build has changed a rule without a new version ([`crate::replica::receipt_check`]). Each replica
-//! also writes its latest receipt before it replies, but without a sync.
+//! other replies then, a new build has changed a rule without a new version ([`crate::replica::receipt_check`]).
 //!
 //! The same file says how far the log was synced, with or without the audit. Only that shows a log whose end was
 //! replaced by zeros.
+//!
+//! Each replica also writes its latest receipt to another file before it replies, but without a sync.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -54,10 +55,8 @@ fn collect(mender: &Mender, saved: &Receipts) -> Receipts {
         let Instance { group, identity, replica, .. } = &*servers.instance;
         let incarnation = identity.id.incarnation;
         let build = servers.audit.build;
-        match replica
-            .digests()
-            .and_then(|digests| digests.receipt(incarnation, build, replica.snapshot_index()))
-        {
+        let after = replica.snapshot_index();
+        match replica.digests().and_then(|digests| digests.receipt(incarnation, build, after)) {
             Some(receipt) => receipts.insert(*group, receipt),
             None => receipts.remove(group),
         };
@@ -69,7 +68,7 @@ fn collect(mender: &Mender, saved: &Receipts) -> Receipts {
 
 /// Tells the groups whose replies bind no later run: their replica has no audit or was overruled, or they were deleted.
 fn void_groups(mender: &Mender) -> impl Fn(GroupId) -> bool + Send + use<> {
-    let unsound: BTreeSet<GroupId> = mender
+    let of_replicas: BTreeSet<GroupId> = mender
         .replicas()
         .iter()
         .map(|servers| &servers.instance)
@@ -78,7 +77,7 @@ fn void_groups(mender: &Mender) -> impl Fn(GroupId) -> bool + Send + use<> {
         .collect();
     let directory = mender.groups.upgrade().map(|groups| groups.local_directory());
     move |group| {
-        unsound.contains(&group)
+        of_replicas.contains(&group)
             || directory.as_ref().is_some_and(|directory| directory.deleted_name_of(group).is_some())
     }
 }

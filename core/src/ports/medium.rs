@@ -55,8 +55,8 @@ pub trait Medium: Send + Sync + 'static {
     /// Replaces the receipts. They are durable when this returns.
     fn save_receipts(&self, receipts: &Receipts) -> io::Result<()>;
 
-    /// The receipts that [`Medium::note_receipt`] has left. After a power loss, each may be missing, or older than the saved one.
-    fn load_latest_receipts(&self) -> Receipts;
+    /// The receipts that [`Medium::note_receipt`] has left. After a power loss, each may be missing, or older than the saved one. Reads no file.
+    fn latest_receipts(&self) -> Receipts;
 
     /// Writes one receipt, so that it outlasts the process. Syncs nothing, and does not wait for [`Medium::save_receipts`].
     fn note_receipt(&self, group: GroupId, receipt: Receipt) -> io::Result<()>;

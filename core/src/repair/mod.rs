@@ -69,8 +69,8 @@ impl Upkeep {
             receipts: Receipts::new(),
             latest_receipts: Receipts::new(),
         };
-        (upkeep.receipts, upkeep.latest_receipts) =
-            upkeep.on_disk(|medium| (medium.load_receipts(), medium.load_latest_receipts())).await;
+        upkeep.receipts = upkeep.on_disk(|medium| medium.load_receipts()).await;
+        upkeep.latest_receipts = upkeep.medium.latest_receipts();
         Arc::new(upkeep)
     }
 

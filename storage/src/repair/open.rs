@@ -106,7 +106,7 @@ impl Medium for OpenFiles {
         self.change(|disk| receipts::write(disk, &self.path, self.scrub.synced(), all))
     }
 
-    fn load_latest_receipts(&self) -> Receipts {
+    fn latest_receipts(&self) -> Receipts {
         self.latest_receipts.all()
     }
 
