@@ -61,6 +61,15 @@ pub async fn restart_all<S: Service>(cluster: &mut Cluster<S>) {
     }
 }
 
+/// Ends the processes of all nodes. Their machines run on, so unsynced writes stay.
+pub async fn kill_processes<S: Service>(cluster: &mut Cluster<S>) {
+    let disks = Vec::from_iter(cluster.ids().into_iter().map(|id| (id, cluster.disk(id).copy())));
+    cluster.kill_all().await;
+    for (id, disk) in disks {
+        cluster.put_disk(id, disk);
+    }
+}
+
 /// Creates an operator that can reach the nodes `ids`.
 pub fn operator<S: Service>(cluster: &Cluster<S>, ids: &[u64]) -> Operator {
     Operator::over(&cluster.network.transport("operator"), ids.iter().map(|id| cluster.address(*id)))

@@ -8,7 +8,7 @@ use lovebird::settings::{Audit, Config};
 use lovebird::status::{Health, ReplicaActivity, Stopped};
 use lovebird::{Context, FailedRecords, Read, StateMachine};
 use lovebird_storage::{Disk, Log, LogOptions};
-use lovebird_tests::in_memory::{ALL, Cluster, operator, until};
+use lovebird_tests::in_memory::{ALL, Cluster, kill_processes, operator, until};
 
 use super::audit::{options, wait_for_alarm};
 use super::service::alarms;
@@ -141,6 +141,11 @@ async fn a_build_that_changes_an_acknowledged_balance_serves_nothing_and_leaves_
     let term = cluster.node(1).status().term;
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(cluster.node(1).status().term, term, "the leadership must not go round");
+    cluster.operator().leader(&cluster.network.transport("operator")).await.unwrap();
+    for node in ALL {
+        let troubles = alarms(&cluster, node).await;
+        assert!(!troubles.contains("cannot take snapshots") && !troubles.contains("no leader"), "{troubles}");
+    }
 
     let node = cluster.node(1).clone();
     deploy(&mut cluster, Change::Nothing, former()).await;
@@ -180,6 +185,29 @@ async fn only_other_results_under_another_build_park_a_replica() {
             start_all(&mut cluster, change, config.clone()).await;
             let answer = balance(&cluster, 1, Read::Linearizable).await;
             assert_eq!(answer, expected, "case {number}, power cut: {is_power_cut}");
+        }
+    }
+}
+
+/// The rule shows only in the last command, which no saved receipt covers yet.
+#[tokio::test(start_paused = true)]
+async fn a_killed_process_leaves_a_receipt_for_its_very_last_reply() {
+    for has_snapshot in [false, true] {
+        let mut cluster =
+            Cluster::start_with(1, former(), |_| Savings { balance: 0, change: Change::Nothing }).await;
+        cluster.client().propose(100).await.unwrap();
+        until_receipts_name(&cluster, FORMER_BUILD).await;
+        if has_snapshot {
+            cluster.operator().take_snapshot().await.unwrap();
+        }
+        assert_eq!(cluster.client().propose(150).await.unwrap().reply, [101, 252]);
+
+        for (change, config, expected) in
+            [(Change::RoundsUp, new(), None), (Change::Nothing, former(), Some(252))]
+        {
+            kill_processes(&mut cluster).await;
+            start_all(&mut cluster, change, config).await;
+            assert_eq!(balance(&cluster, 1, Read::Linearizable).await, expected, "snapshot: {has_snapshot}");
         }
     }
 }
@@ -266,6 +294,38 @@ async fn a_failure_on_a_parked_replica_does_not_count_for_a_skip() {
     client.propose(0).await.unwrap_err();
     let failed = operator(&cluster, &[1]).failed_records().await.remove(0).1.unwrap();
     assert_eq!(Vec::from_iter(failed.iter().map(|record| (record.index, record.is_skipped))), [(2, false)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_number_accepts_the_change_in_all_shards() {
+    let change = Arc::new(Mutex::new(Change::Nothing));
+    let of_shards = change.clone();
+    let mut cluster = Cluster::new(1, |_| Savings { balance: 0, change: Change::Nothing })
+        .with_config(former())
+        .with_groups("savings", 2, move |_| Savings { balance: 0, change: *of_shards.lock().unwrap() })
+        .started()
+        .await;
+    let shards = cluster.groups::<Savings>("savings").await;
+    for client in [cluster.client(), shards.group(0), shards.group(1)] {
+        client.propose(150).await.unwrap();
+    }
+
+    *change.lock().unwrap() = Change::RoundsUp;
+    cluster.shut_down(1).await;
+    start_all(&mut cluster, Change::RoundsUp, new()).await;
+    wait_for_alarm(&cluster, 1, |text| text.matches("--accept-changed-history 41 ").count() == 3).await;
+
+    cluster.shut_down(1).await;
+    start_all(
+        &mut cluster,
+        Change::RoundsUp,
+        Config { accepts_changed_history: Some(FORMER_BUILD), ..new() },
+    )
+    .await;
+    let shards = cluster.groups::<Savings>("savings").await;
+    for client in [cluster.client(), shards.group(0), shards.group(1)] {
+        assert_eq!(client.query((), Read::Linearizable).await.unwrap().answer, 152);
+    }
 }
 
 #[tokio::test(start_paused = true)]

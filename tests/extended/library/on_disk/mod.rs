@@ -1,5 +1,6 @@
 //! States on disk: what the library does for any store.
 
+mod changed_history;
 mod commits;
 mod contract;
 mod cruel_disk;

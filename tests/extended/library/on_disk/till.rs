@@ -20,6 +20,8 @@ pub struct Till {
     pub calls: Arc<AtomicU64>,
     /// Is added to each stored amount.
     pub error: Arc<AtomicU64>,
+    /// Is added to each sale, and so also shows in its event.
+    pub surcharge: Arc<AtomicU64>,
     pub gate: Gate,
     /// Whether each migration stores a random number.
     pub draws_in_migrations: bool,
@@ -36,6 +38,7 @@ pub enum Command {
     Ruin,
     Fail,
     WaitAtGate,
+    CountMigrations,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -55,6 +58,7 @@ impl Till {
         if self.is_full.load(Ordering::SeqCst) {
             return Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_FULL), None).into());
         }
+        let amount = amount.checked_add(self.surcharge.load(Ordering::SeqCst)).ok_or("too dear")?;
         context.emit(&amount);
         let stored = (amount + self.error.load(Ordering::SeqCst)) as i64;
         transaction.execute("INSERT INTO sales (amount, receipt) VALUES (?, randomblob(1000))", [stored])?;
@@ -108,6 +112,11 @@ impl DiskStateMachine for Till {
             }
             Command::Fail => return Err("out of paper".into()),
             Command::WaitAtGate => self.gate.pass(),
+            Command::CountMigrations => {
+                let count: u32 =
+                    transaction.query_row("SELECT count(*) FROM versions", [], |row| row.get(0))?;
+                return Ok(count.into());
+            }
         }
         Ok(0)
     }
