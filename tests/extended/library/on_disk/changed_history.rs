@@ -84,7 +84,7 @@ async fn going_back_is_enough_even_if_all_nodes_have_run_the_changed_build() {
     for _ in 0..2 {
         start_all(&mut cluster, &till, 100, new()).await;
         let client = cluster.client().with_timeout(Duration::from_secs(3));
-        client.query(Query::Sales, Read::Stale).await.unwrap_err();
+        assert!(client.query(Query::Sales, Read::Stale).await.is_err());
         for node in ALL {
             until_parked(&cluster, node, 1).await;
         }
