@@ -27,6 +27,9 @@ pub(crate) const PLACEHOLDER: &[u8] = b"skipped";
 
 const LAYOUT: u8 = 1;
 
+/// A ledger keeps this many of its newest verdicts for the operator's list. A simulated run has only a few skips.
+const KEPT_VERDICTS: usize = if cfg!(madsim) { 1 } else { 16 };
+
 /// A committed record. Its term and its log time tell it from the records of a log that was cut back and continued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RecordId {
@@ -90,7 +93,24 @@ impl Verdict {
 }
 
 /// The skipped records of one group.
+///
+/// In a snapshot or a clearance, the list may lack the verdicts up to a log index, its *horizon*. It then has an entry for the log
+/// index 0, which no record has, with the horizon in place of the log time. Only library version 9 makes such an entry.
 pub type Verdicts = BTreeMap<RecordId, Verdict>;
+
+/// The log index up to which a list from another replica may lack verdicts.
+pub(crate) fn horizon_of(verdicts: &Verdicts) -> u64 {
+    verdicts.keys().take_while(|record| record.index == 0).last().map_or(0, |record| record.time)
+}
+
+/// What remains of the verdicts that a ledger no longer has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Forgotten {
+    /// The ledger may lack the verdicts up to this log index, except for the risky ones.
+    pub(crate) horizon: u64,
+    /// The number of verdicts that this node has dropped.
+    count: u64,
+}
 
 /// What one replica must remember across a power loss.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,12 +124,61 @@ pub struct Ledger {
     pub(crate) cleared: Option<u64>,
     /// The build that has last tried a migration, and the number of its trials in a row that never returned.
     pub(crate) unfinished_trials: (u64, u32),
+    /// [`seal_ledgers`] stores this field after all ledgers.
+    #[serde(skip)]
+    pub(crate) forgotten: Forgotten,
 }
 
 impl Ledger {
-    /// The number of records that the group has skipped.
+    /// The number of verdicts that this ledger has ever had. It never falls.
     pub fn skip_count(&self) -> usize {
-        self.verdicts.len()
+        self.verdicts.len() + self.forgotten.count as usize
+    }
+
+    /// Whether this ledger can no longer tell if the record with this log index was skipped.
+    pub fn has_forgotten(&self, index: u64) -> bool {
+        (1..=self.forgotten.horizon).contains(&index)
+    }
+
+    /// The records whose verdicts may be forgotten, the newest first. Backups depend on the risky verdicts, so these stay.
+    pub(crate) fn forgettable(&self) -> impl DoubleEndedIterator<Item = RecordId> {
+        let older = self.verdicts.iter().rev().skip(KEPT_VERDICTS);
+        older.filter(|(_, verdict)| !verdict.is_risky()).map(|(record, _)| *record)
+    }
+
+    /// Drops the [forgettable](Ledger::forgettable) verdicts up to this log index.
+    pub(crate) fn forget(&mut self, last: u64) {
+        let old: Vec<RecordId> = self.forgettable().filter(|record| record.index <= last).collect();
+        for record in old {
+            self.verdicts.remove(&record);
+            self.forgotten.horizon = self.forgotten.horizon.max(record.index);
+            self.forgotten.count += 1;
+        }
+    }
+
+    /// The verdicts and the horizon, for a snapshot or another replica.
+    pub(crate) fn shared(&self) -> Verdicts {
+        let mut verdicts = self.verdicts.clone();
+        if self.forgotten.horizon > 0 {
+            let horizon = RecordId { index: 0, term: 0, time: self.forgotten.horizon };
+            verdicts.insert(horizon, Verdict { failure: None, suspects: Vec::new() });
+        }
+        verdicts
+    }
+
+    /// Adds the result of [`Ledger::shared`]. An older snapshot does not bring a forgotten verdict back.
+    pub(crate) fn learn(&mut self, mut verdicts: Verdicts) {
+        let horizon = horizon_of(&verdicts);
+        verdicts.retain(|record, verdict| verdict.is_risky() || record.index > self.forgotten.horizon);
+        self.verdicts.extend(verdicts);
+        self.forgotten.horizon = self.forgotten.horizon.max(horizon);
+    }
+
+    /// The ledger of a later replica of the group on the same node. Its log may be another one, so it takes its horizon from the
+    /// snapshot with which it begins.
+    pub(crate) fn handed_to(self, incarnation: u64) -> Ledger {
+        let forgotten = Forgotten { horizon: 0, ..self.forgotten };
+        Ledger { verdicts: self.verdicts, incarnation, forgotten, ..Ledger::default() }
     }
 
     /// The ledger of a replica that is restored up to the log index `last`. The suspects belong to the old cluster.
@@ -124,9 +193,14 @@ impl Ledger {
         self.verdicts.contains_key(&record)
     }
 
-    /// Whether this ledger has all verdicts and promises of another one.
+    /// Whether this ledger has all verdicts and promises of another one, except for the verdicts that it no longer needs.
     pub fn covers(&self, other: &Ledger) -> bool {
-        other.verdicts.keys().all(|record| self.has_skipped(*record))
+        let is_needless =
+            |record: &RecordId, verdict: &Verdict| !verdict.is_risky() && self.has_forgotten(record.index);
+        other
+            .verdicts
+            .iter()
+            .all(|(record, verdict)| self.has_skipped(*record) || is_needless(record, verdict))
             && other.promises.keys().all(|record| self.promises.contains_key(record))
     }
 
@@ -139,12 +213,14 @@ impl Ledger {
             verdicts: self.verdicts,
             incarnation: self.incarnation,
             promises: self.promises,
+            forgotten: self.forgotten,
             ..Ledger::default()
         }
     }
 
     /// The ledger of the replica `incarnation`, which a rescue puts together from several copies. A copy that is certainly the latest
-    /// state of its replica comes with the id of its disk. `memberships` are those in the group's log.
+    /// state of its replica comes with the id of its disk. `memberships` are those in the group's log. The replica takes its
+    /// horizon from the snapshot with which it begins.
     pub fn joined(
         incarnation: u64,
         copies: &[(Ledger, Option<RaftId>)],
@@ -172,6 +248,27 @@ impl Ledger {
 
 /// The ledgers of one node.
 pub type Ledgers = BTreeMap<GroupId, Ledger>;
+
+/// Encodes the ledgers for their file. What they have forgotten follows them, but only if there is any. Until then, release 0.2.4
+/// can read the file.
+pub fn seal_ledgers(ledgers: &Ledgers) -> Vec<u8> {
+    let mut tail: Vec<(GroupId, Forgotten)> =
+        ledgers.iter().map(|(group, ledger)| (*group, ledger.forgotten)).collect();
+    tail.retain(|(_, forgotten)| *forgotten != Forgotten::default());
+    if tail.is_empty() { seal(ledgers) } else { seal(&(ledgers.clone(), tail)) }
+}
+
+/// Decodes the result of [`seal_ledgers`]. The errors are those of [`unseal`].
+pub fn unseal_ledgers(bytes: &[u8]) -> io::Result<Ledgers> {
+    if let Ok(ledgers) = unseal::<Ledgers>(bytes) {
+        return Ok(ledgers);
+    }
+    let (mut ledgers, tail) = unseal::<(Ledgers, Vec<(GroupId, Forgotten)>)>(bytes)?;
+    for (group, forgotten) in tail {
+        ledgers.entry(group).or_default().forgotten = forgotten;
+    }
+    Ok(ledgers)
+}
 
 /// A command that has failed, with all that the debugger needs to run it again.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -250,6 +347,68 @@ pub(crate) fn with_placeholders(entry: Entry, skipped: &[u64], out: &mut Vec<Ent
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const KEPT: u64 = KEPT_VERDICTS as u64;
+
+    /// The ledger of a group that has skipped the records up to `last`, and record 2 at a risk.
+    fn skipped_up_to(last: u64) -> Ledger {
+        let skip = |index: u64| {
+            let suspects = if index == 2 { vec![RaftId::from(1)] } else { Vec::new() };
+            (RecordId { index, term: 1, time: 0 }, Verdict { failure: None, suspects })
+        };
+        Ledger { verdicts: (1..=last).map(skip).collect(), ..Ledger::default() }
+    }
+
+    fn indexes(ledger: &Ledger) -> Vec<u64> {
+        ledger.verdicts.keys().map(|record| record.index).collect()
+    }
+
+    #[test]
+    fn a_ledger_keeps_its_risky_and_its_newest_verdicts_and_its_count() {
+        let whole = skipped_up_to(10 + KEPT);
+        for (last, horizon) in [(0, 0), (2, 1), (5, 5), (u64::MAX, 10)] {
+            let mut ledger = whole.clone();
+            ledger.forget(last);
+            let kept: Vec<u64> = (1..=10 + KEPT).filter(|index| *index == 2 || *index > horizon).collect();
+            assert_eq!(indexes(&ledger), kept);
+            assert_eq!(ledger.has_forgotten(horizon), horizon > 0);
+            assert!(!ledger.has_forgotten(horizon + 1));
+            assert!(ledger.covers(&whole));
+            for later in [ledger.clone(), ledger.clone().rescued(), ledger.handed_to(7)] {
+                assert_eq!(later.skip_count(), whole.skip_count());
+            }
+        }
+    }
+
+    #[test]
+    fn a_shared_list_carries_its_horizon_and_brings_nothing_back() {
+        let whole = skipped_up_to(10 + KEPT);
+        let mut ledger = whole.clone();
+        ledger.forget(5);
+        let mut newcomer = Ledger::default();
+        newcomer.learn(ledger.shared());
+        assert_eq!(newcomer.shared(), ledger.shared());
+        assert_eq!(indexes(&newcomer), indexes(&ledger));
+        assert_eq!(horizon_of(&newcomer.shared()), 5);
+
+        let before = ledger.clone();
+        ledger.learn(whole.shared());
+        assert_eq!(ledger, before);
+        assert!(!ledger.handed_to(7).has_forgotten(1), "a recreated group begins at log index 1 again");
+    }
+
+    #[test]
+    fn ledgers_keep_the_bytes_of_release_0_2_4_until_one_has_forgotten() {
+        let mut ledgers = Ledgers::from([(0, skipped_up_to(1)), (3, skipped_up_to(10 + KEPT))]);
+        assert_eq!(seal_ledgers(&ledgers), seal(&ledgers));
+        assert_eq!(ledgers[&3].shared(), ledgers[&3].verdicts);
+        assert_eq!(unseal_ledgers(&seal(&ledgers)).unwrap(), ledgers);
+
+        ledgers.get_mut(&3).unwrap().forget(5);
+        let sealed = seal_ledgers(&ledgers);
+        assert_eq!(unseal_ledgers(&sealed).unwrap(), ledgers);
+        assert!(unseal::<Ledgers>(&sealed).is_err(), "an older build must not miss the horizon");
+    }
 
     #[test]
     fn a_joined_ledger_keeps_a_promise_unless_the_copies_settle_it() {

@@ -25,6 +25,9 @@ impl History {
         let gate = self.past.replica.gate();
         let skipped: Vec<u64> = entries.iter().flat_map(|entry| gate.skipped_in(&entry.header)).collect();
         let mut verdicts = if skipped.is_empty() { Verdicts::new() } else { gate.verdicts() };
+        if entries.iter().any(|entry| gate.has_forgotten(entry.header.first_index)) {
+            return Ok(None);
+        }
         verdicts.retain(|record, _| skipped.contains(&record.index));
         Ok(Some(Entries { bytes: encode_entries(&entries), verdicts }))
     }

@@ -292,6 +292,10 @@ impl Past for LivePast {
         self.replica.gate().has_skipped(record)
     }
 
+    fn has_forgotten(&self, index: u64) -> bool {
+        self.replica.gate().has_forgotten(index)
+    }
+
     fn bases(&self) -> Vec<Base> {
         let mut bases = Base::continued(self.snapshots.list(), self.log.state().purged);
         // A replay reaches the store's first output from the last base before it. Older ones lead to nothing more.

@@ -248,6 +248,10 @@ impl Replay {
         let entry = current.as_ref().expect("an entry was begun");
         reply.clear();
         let record = match source.past.has_skipped(RecordId::of(&entry.header, interpreter.index + 1)) {
+            // A warm replay may have read the entry long ago.
+            false if source.past.has_forgotten(interpreter.index + 1) => {
+                return Err(ReplayError::Interrupted);
+            }
             true => interpreter.skip_next(entry, machine.as_mut(), &mut context, reply),
             false => interpreter.apply_next(entry, machine.as_mut(), &mut context, reply, |_, _| ()),
         };

@@ -82,4 +82,11 @@ pub trait Past: Send + Sync + 'static {
     fn has_skipped(&self, _record: RecordId) -> bool {
         false
     }
+
+    /// Whether an earlier [`Past::has_skipped`] may have missed the skip of the record with this log index. The log no longer has
+    /// such a record. Never waits for the disk.
+    #[doc(hidden)]
+    fn has_forgotten(&self, _index: u64) -> bool {
+        false
+    }
 }

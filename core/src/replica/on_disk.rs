@@ -102,10 +102,11 @@ impl Replica {
     /// A view of the store, and the skips that it reflects.
     async fn view_with_verdicts(&self) -> io::Result<(View, Verdicts)> {
         loop {
-            let verdicts = self.gate().verdicts();
+            let count = self.gate().skip_count();
+            let verdicts = self.gate().shared_verdicts();
             let store = self.store().ok_or_else(in_memory)?.clone();
             let view = runtime::blocking(move || store.view()).await?;
-            if self.gate().skip_count() == verdicts.len() {
+            if self.gate().skip_count() == count {
                 return Ok((view, verdicts));
             }
         }

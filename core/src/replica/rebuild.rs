@@ -49,7 +49,9 @@ impl Replica {
             *lock(&live.misfit) = lock(&scratch.misfit).take();
             // A parked replica begins its entry again.
             *lock(&live.begun) = None;
-            or_halt_on_disk(live.gate.restored(position.numbering.last_index, scratch.gate.verdicts()));
+            or_halt_on_disk(
+                live.gate.restored(position.numbering.last_index, scratch.gate.shared_verdicts()),
+            );
             live.reach(position.numbering.last_index, position.numbering.time);
             std::mem::swap(&mut *lock(&live.sessions), &mut *lock(&scratch.sessions));
             live.update_next_wake(

@@ -131,7 +131,7 @@ impl Replica {
             }
             applying.digests.iter().for_each(|digests| digests.anchor(meta.numbering.last_index));
             let mut sessions = lock(&applying.sessions).clone();
-            let verdicts = applying.gate.verdicts();
+            let verdicts = applying.gate.shared_verdicts();
             if !verdicts.is_empty() {
                 sessions.skips = seal(&verdicts);
             }

@@ -3,7 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `ledgers` | the skipped records of all groups, and this node's promises. It is replaced as a whole |
-//! | `has-ledgers` | the number of skipped records that `ledgers` must have, as text. So a loss of that file shows, and so does an older copy |
+//! | `has-ledgers` | the number of skipped records that `ledgers` must have or have had, as text. So a loss of that file shows, and so does an older copy |
 //! | `marks` | how far each replica has shown its state. It is overwritten in place |
 //! | `group-G-record-N` | a failed command, for the debugger |
 
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use lovebird_core::format::identity::GroupId;
-use lovebird_core::format::skip::{Ledgers, seal, unseal};
+use lovebird_core::format::skip::{Ledgers, seal_ledgers, unseal_ledgers};
 use lovebird_core::ports::medium::ADVICE;
 use lovebird_core::ports::skip_files::{MarkFile, SkipFiles};
 
@@ -40,7 +40,7 @@ pub(crate) fn read(disk: &dyn Disk, data: &Path) -> io::Result<Ledgers> {
         return if required.is_none() { Ok(Ledgers::new()) } else { Err(damaged("is lost")) };
     }
     let file = Witnesses::with(disk.open(&data.join(IDENTITY)).ok()).watch(disk.open(&path)?);
-    let ledgers = content(&*file).and_then(|bytes| unseal(&bytes)).map_err(|error| {
+    let ledgers = content(&*file).and_then(|bytes| unseal_ledgers(&bytes)).map_err(|error| {
         io::Error::new(error.kind(), format!("{} cannot be read: {error}", path.display()))
     })?;
     if Some(count_skips(&ledgers)) < required {
@@ -51,7 +51,7 @@ pub(crate) fn read(disk: &dyn Disk, data: &Path) -> io::Result<Ledgers> {
 
 fn write(disk: &dyn Disk, data: &Path, ledgers: &Ledgers) -> io::Result<()> {
     disk.create_dir(&data.join(SKIPS))?;
-    text_file::replace_bytes(disk, &data.join(SKIPS), LEDGERS, &seal(ledgers))?;
+    text_file::replace_bytes(disk, &data.join(SKIPS), LEDGERS, &seal_ledgers(ledgers))?;
     require(disk, data, ledgers)
 }
 

@@ -141,6 +141,10 @@ impl Past for StoredPast {
         self.ledger.has_skipped(record)
     }
 
+    fn has_forgotten(&self, index: u64) -> bool {
+        self.ledger.has_forgotten(index)
+    }
+
     fn bases(&self) -> Vec<Base> {
         self.bases.clone()
     }

@@ -3,5 +3,6 @@
 mod automatic;
 mod bad_callers;
 mod debugger;
+mod forgetting;
 mod operator;
 mod rescues;

@@ -39,6 +39,9 @@ impl Instance {
             let node = self.identity.id.node;
             return match failed.last() {
                 _ if failed.iter().any(|record| record.index == index && record.is_skipped) => Ok(()),
+                _ if self.replica.gate().has_forgotten(index) => Err(Refusal::permanent(format!(
+                    "record {index} was applied or skipped long ago, and no log has it any more"
+                ))),
                 _ if index <= self.replica.reached() => {
                     Err(Refusal::permanent(Hindrance::Passed(node).to_string()))
                 }
@@ -134,7 +137,7 @@ impl Instance {
     /// This replica's own testimony. It has none until its peers have confirmed that its directory is no older copy.
     pub(crate) async fn testify(&self, inquiry: Inquiry) -> Option<Testimony> {
         self.formation.takes_part().then_some(())?;
-        let mut testimony = self.at_gate(move |gate, stored| gate.testify(inquiry, stored)).await.ok()?;
+        let mut testimony = self.at_gate(move |gate, stored| gate.testify(inquiry, stored)).await.ok()??;
         // A failure on a state that has diverged says nothing about the record.
         if let Testimony::Open { failure, .. } = &mut testimony
             && self.replica.is_suspended()

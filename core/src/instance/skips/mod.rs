@@ -21,8 +21,7 @@
 //! no vote and no read index until it has confirmed the verdict. If it has applied the record, it first takes over the
 //! state of another member.
 //!
-//! A verdict stays for good. A member that has missed it may return at any time, and a replica without the verdict would
-//! tell it that the record was applied.
+//! A verdict stays for as long as the log of any member has its record. A member that has missed it may return at any time.
 //!
 //! | module | task |
 //! |---|---|
@@ -31,6 +30,7 @@
 //! | `parked` | tries them again and again, and says in the status what is missing |
 //! | `jump` | takes over a later state |
 //! | `newcomer` | asks for the verdicts from before the replica's time |
+//! | `forgetting` | drops the verdicts that nobody can need any more |
 //! | `task` | limits the share of a leader's task |
 
 mod case;
@@ -38,6 +38,7 @@ mod agreement;
 mod parked;
 pub(super) mod jump;
 mod newcomer;
+mod forgetting;
 mod task;
 #[cfg(all(test, not(madsim)))]
 mod tests;
@@ -73,11 +74,12 @@ pub(super) fn attend<'a>(instance: &'a Instance, provenance: &'a Provenance) -> 
                 }
             }
         };
-        futures_util::future::join4(
+        futures_util::future::join5(
             stalls,
             bound_earlier_runs(instance),
             tell_suspects(instance),
             announce(instance),
+            forgetting::forget_old_verdicts(instance),
         )
         .await;
     })

@@ -6,7 +6,7 @@ use super::REPLY_TIMEOUT;
 use super::jump::take_received_snapshot;
 use crate::format::entry::EntryKind;
 use crate::format::identity::{Membership, RaftId};
-use crate::format::skip::Verdicts;
+use crate::format::skip::{Verdicts, horizon_of};
 use crate::instance::Instance;
 use crate::ports::runtime::{self, join_all};
 use crate::ports::transport::calls;
@@ -39,10 +39,10 @@ async fn clearance(instance: &Instance, wanted: u64) -> Option<(u64, Verdicts)> 
     let leader = instance.consensus.leadership().leader?;
     // The leader is the best source, because a member that has missed a verdict is not elected.
     if leader != own && members.members.contains_key(&leader) {
-        return clearance_of(instance, leader, &members).await;
+        return clearance_of(instance, leader, &members, wanted).await;
     }
     let others: Vec<RaftId> = members.members.keys().copied().filter(|id| *id != own).collect();
-    let asking: Vec<_> = others.iter().map(|id| clearance_of(instance, *id, &members)).collect();
+    let asking: Vec<_> = others.iter().map(|id| clearance_of(instance, *id, &members, wanted)).collect();
     let answers: Vec<(u64, Verdicts)> = join_all(asking).await.into_iter().flatten().collect();
     let mut index = answers.iter().map(|(index, _)| *index).max().or((leader == own).then_some(0))?;
 
@@ -59,11 +59,17 @@ async fn clearance(instance: &Instance, wanted: u64) -> Option<(u64, Verdicts)> 
     Some((index, answers.into_iter().flat_map(|(_, verdicts)| verdicts).collect()))
 }
 
-async fn clearance_of(instance: &Instance, id: RaftId, members: &Membership) -> Option<(u64, Verdicts)> {
+/// `None` also if the member no longer knows whether the record `wanted` was skipped.
+async fn clearance_of(
+    instance: &Instance,
+    id: RaftId,
+    members: &Membership,
+    wanted: u64,
+) -> Option<(u64, Verdicts)> {
     let peers = &instance.peers;
     let member = peers.endpoint_of(id, members);
     match peers.in_time(id, REPLY_TIMEOUT, calls::verdicts(&*member, peers.route(id))).await {
-        Ok(Ok(clearance)) => Some(clearance),
+        Ok(Ok((index, verdicts))) => (horizon_of(&verdicts) < wanted).then_some((index, verdicts)),
         _ => {
             peers.report_failure(id);
             None

@@ -206,7 +206,7 @@ macro_rules! table_of_calls {
                 /// Tells a member that a record is skipped. Succeeds once the member's state lacks the record for good.
                 take_verdict(route: Route, record: RecordId, verdict: Verdict) -> Reply<()>,
                     Replicate, REPEATABLE, "verdict";
-                /// A log index, and a list that has all skipped records up to there.
+                /// A log index, and a list that has all skipped records from its horizon up to there.
                 verdicts(route: Route) -> Reply<(u64, Verdicts)>,
                     Replicate, REPEATABLE, "verdicts";
                 /// Skips the record before which this replica waits.

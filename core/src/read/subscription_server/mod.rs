@@ -325,6 +325,10 @@ impl Feed {
         let mut shown = Vec::with_capacity(entries.len());
         for entry in entries.into_iter().filter(has_valid_records) {
             let skipped = replica.gate().skipped_in(&entry.header);
+            if replica.gate().has_forgotten(entry.header.first_index) {
+                self.entry = None;
+                return Ok(Vec::new());
+            }
             with_placeholders(entry, &skipped, &mut shown);
         }
         self.advance(&shown);

@@ -60,7 +60,7 @@ impl Book {
         if ledger.incarnation == incarnation {
             return ledger;
         }
-        Ledger { verdicts: ledger.verdicts, incarnation, ..Ledger::default() }
+        ledger.handed_to(incarnation)
     }
 
     /// Makes a ledger durable.

@@ -215,6 +215,8 @@ impl Gate {
         let is_new = index > state.mark.passed;
         let obstacle = match state.obstacle_at(index) {
             Some(failed @ Obstacle::Failed(_)) => Some(failed),
+            // No member's log has such a record. Should one come back, it must not run.
+            _ if state.ledger.has_forgotten(index) => Some(Obstacle::Uncleared),
             _ if is_new && !is_cleared => Some(Obstacle::Uncleared),
             _ if is_new && attempts >= ATTEMPTS_MAX => Some(Obstacle::Failed(FailureKind::Abort)),
             _ if state.ledger.promises.contains_key(&record) => Some(Obstacle::Promised),
@@ -363,8 +365,20 @@ impl Gate {
         lock(&self.state).ledger.verdicts.clone()
     }
 
+    /// The verdicts for a snapshot. They say how far they reach back.
+    pub(crate) fn shared_verdicts(&self) -> Verdicts {
+        lock(&self.state).ledger.shared()
+    }
+
+    /// A number that rises with each new verdict, and never falls.
     pub(crate) fn skip_count(&self) -> usize {
-        lock(&self.state).ledger.verdicts.len()
+        lock(&self.state).ledger.skip_count()
+    }
+
+    /// Whether the verdict of the record with this log index may be gone. Whoever reads the log asks this *after* the look for a
+    /// verdict, because the entry may have been purged since it was read.
+    pub(crate) fn has_forgotten(&self, index: u64) -> bool {
+        index <= self.attention.load(Ordering::SeqCst) && lock(&self.state).ledger.has_forgotten(index)
     }
 
     pub(crate) fn has_skipped(&self, record: RecordId) -> bool {
@@ -396,6 +410,8 @@ impl Gate {
 #[cfg(all(test, not(madsim)))]
 mod tests {
     use super::*;
+    use crate::format::skip::Verdict;
+    use crate::ports::transport::skips::{Demand, Inquiry, Testimony};
 
     /// The gate of a group whose record 1 was running in so many crashes.
     fn after_crashes(book: &Arc<Book>, group: GroupId, attempts: u8) -> Gate {
@@ -410,6 +426,26 @@ mod tests {
             crate::format::entry::Entry::new(crate::format::entry::EntryKind::Commands, Default::default())
                 .header;
         gate.admit(RecordId::of(&header, 1), Standpoint::Member).unwrap()
+    }
+
+    #[tokio::test]
+    async fn no_replica_vouches_for_a_record_whose_verdict_is_forgotten() {
+        let id = |index| RecordId { index, term: 1, time: 0 };
+        let verdict = Verdict { failure: None, suspects: Vec::new() };
+        let [first, heir] = [2, 3].map(|group| after_crashes(&Arc::default(), group, 0));
+        first.restored(50, (1..=30).map(|index| (id(index), verdict.clone())).collect()).unwrap();
+        first.change_ledger(|ledger| ledger.forget(5)).unwrap();
+        heir.restored(50, first.shared_verdicts()).unwrap();
+        for gate in [&first, &heir] {
+            let testimony = |index| {
+                let inquiry = Inquiry { record: id(index), raft_index: index, demand: Demand::Nothing };
+                gate.testify(inquiry, 0).unwrap()
+            };
+            let skipped = Testimony::Skipped(verdict.clone());
+            assert_eq!([1, 5, 6, 31].map(testimony), [None, None, Some(skipped), Some(Testimony::Passed)]);
+            assert_eq!(crate::format::skip::horizon_of(&gate.clearance().1), 5);
+            assert_eq!(gate.admit(id(5), Standpoint::Member).unwrap(), Admission::Wait);
+        }
     }
 
     #[tokio::test]

@@ -10,7 +10,7 @@ use bytes::BytesMut;
 
 use crate::error::Stopped;
 use crate::format::entry::{Entry, EntryKind};
-use crate::format::skip::{KeptRecord, RecordId};
+use crate::format::skip::{KeptRecord, RecordId, Verdicts};
 use crate::monitoring::journal::Severity;
 use crate::ports::log_store::LogStore;
 use crate::ports::past::Base;
@@ -144,6 +144,8 @@ impl AppliedState {
         reload: &Reload,
         undo: &Undo,
     ) -> io::Result<()> {
+        // The copy comes first. So it has the verdicts of all entries that the log still has when they are read.
+        let verdicts = self.gate.verdicts();
         let mut interpreter = contain(|| reload.restore(base, machine)).map_err(io::Error::other)??;
         let mut next = base.next_entry();
         let end = undo.entry.header.raft_index + 1;
@@ -155,18 +157,25 @@ impl AppliedState {
             next += entries.len() as u64;
             for entry in &entries {
                 or_halt(interpreter.begin(entry, machine));
-                self.apply_again(machine, &mut interpreter, entry, undo.index);
+                self.apply_again(machine, &mut interpreter, entry, &verdicts, undo.index);
             }
         }
         Ok(())
     }
 
     /// Applies the rest of an entry, up to the record before `end`.
-    fn apply_again(&self, machine: &mut dyn Machine, interpreter: &mut Interpreter, entry: &Entry, end: u64) {
+    fn apply_again(
+        &self,
+        machine: &mut dyn Machine,
+        interpreter: &mut Interpreter,
+        entry: &Entry,
+        verdicts: &Verdicts,
+        end: u64,
+    ) {
         let mut context = interpreter.context(self.origin).emitting_to(&self.events);
         let mut reply = BytesMut::new();
         while interpreter.has_records() && interpreter.index + 1 < end {
-            or_halt(match self.gate.has_skipped(RecordId::of(&entry.header, interpreter.index + 1)) {
+            or_halt(match verdicts.contains_key(&RecordId::of(&entry.header, interpreter.index + 1)) {
                 true => interpreter.skip_next(entry, machine, &mut context, &mut reply),
                 false => interpreter.apply_next(entry, machine, &mut context, &mut reply, |_, _| ()),
             });

@@ -28,22 +28,26 @@ pub(crate) enum Objection {
 }
 
 impl Gate {
-    /// Answers an inquiry. `stored` is the last record in the replica's store, which can be ahead of the replica.
-    pub(crate) fn testify(&self, inquiry: Inquiry, stored: u64) -> io::Result<Testimony> {
+    /// Answers an inquiry. `stored` is the last record in the replica's store, which can be ahead of the replica. Returns
+    /// `None` if the replica no longer knows whether it has applied the record or skipped it.
+    pub(crate) fn testify(&self, inquiry: Inquiry, stored: u64) -> io::Result<Option<Testimony>> {
         let Inquiry { record, raft_index, demand } = inquiry;
         let _saving = lock(&self.saving);
         let mut state = lock(&self.state);
         if let Some(verdict) = state.ledger.verdicts.get(&record) {
-            return Ok(Testimony::Skipped(verdict.clone()));
+            return Ok(Some(Testimony::Skipped(verdict.clone())));
+        }
+        if state.ledger.has_forgotten(record.index) {
+            return Ok(None);
         }
         let promise = state.ledger.promises.get(&record).copied();
         if promise.is_none() {
             if record.index <= state.mark.passed {
-                return Ok(Testimony::Passed);
+                return Ok(Some(Testimony::Passed));
             }
             match self.objection(record, stored) {
-                Some(Objection::Applied) => return Ok(Testimony::Passing),
-                Some(Objection::Unguarded) => return Ok(Testimony::Unguarded),
+                Some(Objection::Applied) => return Ok(Some(Testimony::Passing)),
+                Some(Objection::Unguarded) => return Ok(Some(Testimony::Unguarded)),
                 None => {}
             }
         }
@@ -57,7 +61,7 @@ impl Gate {
             drop(state);
             self.book.save(self.group, ledger)?;
         }
-        Ok(Testimony::Open { failure, is_proven, has_promised: promises || promise.is_some() })
+        Ok(Some(Testimony::Open { failure, is_proven, has_promised: promises || promise.is_some() }))
     }
 
     /// The caller holds the state's lock. Without an objection, the record cannot finish before it releases that lock.
@@ -130,10 +134,10 @@ impl Gate {
         }
     }
 
-    /// A log index, and all verdicts up to there.
+    /// A log index, and all verdicts from their horizon up to there.
     pub(crate) fn clearance(&self) -> (u64, Verdicts) {
         let state = lock(&self.state);
-        (state.mark.passed.max(state.ledger.cleared.unwrap_or(0)), state.ledger.verdicts.clone())
+        (state.mark.passed.max(state.ledger.cleared.unwrap_or(0)), state.ledger.shared())
     }
 
     /// Takes a member's [`Gate::clearance`], while this replica waits for it under the version `library`.
@@ -146,7 +150,7 @@ impl Gate {
         }
         self.change_ledger(|ledger| {
             ledger.cleared = ledger.cleared.max(Some(index));
-            ledger.verdicts.extend(verdicts);
+            ledger.learn(verdicts);
         })
     }
 
@@ -156,12 +160,17 @@ impl Gate {
         let _saving = lock(&self.saving);
         self.save_and_adopt(|ledger| {
             ledger.promises.retain(|record, _| record.index > index);
-            ledger.verdicts.extend(verdicts);
+            ledger.learn(verdicts);
         })?;
         self.rewind_to(index);
         self.pass(index)?;
         self.set_stall(&mut lock(&self.state), None);
         Ok(())
+    }
+
+    /// The log index of the oldest verdict that the ledger would forget, once no log has its record.
+    pub(crate) fn oldest_forgettable(&self) -> Option<u64> {
+        lock(&self.state).ledger.forgettable().next_back().map(|record| record.index)
     }
 
     pub(crate) fn ledger(&self) -> Ledger {
@@ -191,6 +200,8 @@ impl Gate {
         for record in ledger.verdicts.keys().next_back().into_iter().chain(ledger.promises.keys()) {
             self.watch(record.index);
         }
+        self.watch(ledger.forgotten.horizon);
+        state.untold.retain(|(_, record)| ledger.has_skipped(*record));
         for (record, verdict) in &ledger.verdicts {
             if !state.ledger.has_skipped(*record) {
                 let others = verdict.suspects.iter().filter(|id| Some(**id) != self.replica);
