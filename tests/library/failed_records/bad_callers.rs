@@ -75,6 +75,33 @@ async fn callers_who_fail_without_a_pause_leave_most_of_the_time_to_a_caller_of_
 }
 
 #[tokio::test(start_paused = true)]
+async fn clients_that_wait_for_no_answer_leave_most_of_the_time_to_another_client() {
+    const TIME: Duration = Duration::from_secs(3);
+    let cluster = with_defaults(&Weak::new(&ALL)).await;
+    let client = cluster.client();
+    client.propose(1).await.unwrap();
+    let alone = writes(&client, TIME / 3).await * 3;
+
+    // Nothing tells the first batch from a good one. After it, the leader knows the session.
+    let hasty = ["first", "second"].map(|host| cluster.client_at(host, &ALL));
+    let poisons = |first: u64, count: u64| Vec::from_iter(POISONS + first..POISONS + first + count);
+    let first_batches =
+        join_all([0, 1].map(|nth: usize| hasty[nth].propose_owned(poisons(100 * nth as u64, 20))));
+    first_batches.await.iter().flatten().for_each(|outcome| assert_skipped(outcome.as_ref().unwrap_err()));
+
+    // These commands would park the group for several times as long as the other client writes.
+    let failing =
+        join_all([0, 1].map(|nth: usize| hasty[nth].propose_owned(poisons(1000 + 1000 * nth as u64, 200))));
+    let beside = tokio::select! {
+        biased;
+        outcomes = failing => panic!("the failing commands were not slowed: {outcomes:?}"),
+        count = writes(&client, TIME) => count,
+    };
+    assert!(beside * 2 > alone, "{beside} writes, and {alone} without them");
+    assert!(numbers(&cluster).await.iter().all(|number| *number == 1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn no_number_of_skips_parks_a_group() {
     let cluster = with_defaults(&Weak::new(&ALL)).await;
     let begun = Instant::now();

@@ -1,7 +1,8 @@
 //! Slows down the callers whose commands keep being skipped. Each skip holds up all other writes of the group.
 //!
 //! Many callers may share a client, such as all HTTP connections of a server, so the client cannot slow its session. It delays only the
-//! answer that reports the skip. A caller that waits for its answer then sends less often, and no other caller notices.
+//! answer that reports the skip. A caller that waits for its answer then sends less often, and no other caller notices. If that is not enough, the
+//! leader slows the whole session.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

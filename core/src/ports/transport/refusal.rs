@@ -94,6 +94,8 @@ pub enum Code {
     UnfitType,
     /// The group has just skipped an equal command.
     JustSkipped,
+    /// The group has skipped many commands of this session, and takes the next ones slowly.
+    Slowed,
     /// No caller treats this refusal specially, or only a newer build knows its code.
     Other,
 }

@@ -28,7 +28,7 @@ const LACKS_CALL: &str = "the node or its transport lacks this call: upgrade the
 /// Inside its process, release 0.2.4 appends this, the name of a code, and `]` to a text. The text may travel in that form.
 const TAG: &str = " [refusal: ";
 
-const NAMES: [(Code, &str); 7] = [
+const NAMES: [(Code, &str); 8] = [
     (Code::SessionsFull, "sessions-full"),
     (Code::LimitReached, "limit-reached"),
     (Code::NoReplayFree, "no-replay-free"),
@@ -36,6 +36,7 @@ const NAMES: [(Code, &str); 7] = [
     (Code::KeyReused, "key-reused"),
     (Code::VersionNotInForce, "version-not-in-force"),
     (Code::JustSkipped, "just-skipped"),
+    (Code::Slowed, "slowed"),
 ];
 
 /// The name under which a code travels.

@@ -68,7 +68,7 @@ impl LeaderState {
         }
         self.validate(record.payload)?;
         self.check_not_just_skipped(record)?;
-        admitted
+        admitted.and_then(|()| self.take_turn(number, index))
     }
 
     /// Executes an admitted request on the primary's working copy, and appends its outcome.

@@ -9,6 +9,7 @@
 
 mod admission;
 mod drain;
+mod failing_sessions;
 mod just_skipped;
 
 use std::sync::Arc;
@@ -37,6 +38,7 @@ use crate::session::{KeyBudgets, Opening, Sessions, WhenFull};
 use crate::write::door::Door;
 use crate::write::planner::ExecutionTimer;
 use crate::write::proposal::Batch;
+use failing_sessions::FailingSessions;
 use just_skipped::JustSkipped;
 
 /// Maximum time for which a primary executes requests for one entry. After this time, the primary proposes the entry, so that the callers
@@ -67,6 +69,7 @@ pub(crate) struct LeaderState {
     /// `None` in a group without a name.
     door: Option<Arc<Door>>,
     just_skipped: JustSkipped,
+    failing_sessions: FailingSessions,
 }
 
 /// The decision about one record, or about several consecutive records that enter the log.
@@ -141,6 +144,7 @@ impl LeaderState {
             is_poisoned: false,
             door: None,
             just_skipped: JustSkipped::new(),
+            failing_sessions: FailingSessions::new(Instant::now()),
         }
     }
 

@@ -326,6 +326,9 @@ impl Leader<'_> {
         // A plan without an entry has made no round trip.
         if let (Some((sent, _)), (plan, Some(Ok(applied)))) = (self.departures.pop_front(), &finished) {
             self.pipeline.measure(sent);
+            if let Some(working) = &mut self.working {
+                working.note_applied(self.proposer.replica.applied_index());
+            }
             let gate = self.proposer.replica.gate();
             if applied.first_index.is_some_and(|first| gate.may_have_skipped_from(first))
                 && let Some(working) = &mut self.working
