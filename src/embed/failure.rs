@@ -5,6 +5,7 @@ use std::fmt::Display;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use lovebird_core::error::Cause;
 use lovebird_core::format::position::InvalidPosition;
 use lovebird_core::ports::access::Rejection;
 use serde::Serialize;
@@ -25,7 +26,13 @@ pub struct Failure {
     body: Value,
     #[serde(skip)]
     rejection: Option<Box<Rejected>>,
+    #[serde(skip)]
+    pub(crate) skipped: Option<Skipped>,
 }
+
+/// Marks a response that reports a skipped command. The built-in server slows a connection that keeps getting such responses.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Skipped;
 
 /// Marks a response as a refusal of its caller, which the node counts and logs.
 #[derive(Clone, Debug)]
@@ -38,7 +45,7 @@ pub(crate) struct Rejected {
 impl Failure {
     /// Creates a failure.
     pub fn new(status: StatusCode, error: impl Display) -> Self {
-        Failure { status, body: json!({ "error": error.to_string() }), rejection: None }
+        Failure { status, body: json!({ "error": error.to_string() }), rejection: None, skipped: None }
     }
 
     /// A failure with the status 400.
@@ -103,7 +110,8 @@ impl Failure {
 
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
-        (self.status, self.rejection.map(|rejected| Extension(*rejected)), Json(self.body)).into_response()
+        let rejected = self.rejection.map(|rejected| Extension(*rejected));
+        (self.status, rejected, self.skipped.map(Extension), Json(self.body)).into_response()
     }
 }
 
@@ -111,6 +119,9 @@ impl From<ProposeError> for Failure {
     fn from(error: ProposeError) -> Self {
         let failure = Failure::of(error.http_status(), &error);
         match error {
+            ProposeError::NotCommitted { cause: Cause::Skipped, .. } => {
+                Failure { skipped: Some(Skipped), ..failure.with("outcome", "not-committed") }
+            }
             ProposeError::NotCommitted { .. } => failure.with("outcome", "not-committed"),
             ProposeError::Unknown { .. } => failure.with("outcome", "unknown"),
             ProposeError::Expired { .. } => failure.with("outcome", "expired"),

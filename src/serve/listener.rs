@@ -21,6 +21,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, Sleep, sleep};
 
+use super::failing_connections::Strikes;
 use super::places::{Place, Places};
 use super::refusals::Refusals;
 use super::usage::Usage;
@@ -53,6 +54,7 @@ pub(super) struct Visitor {
     /// The timeout of a request that waits for its reply. The connection may be silent for this much longer.
     pub(super) timeout_ms: Arc<AtomicU64>,
     pub(super) usage: Arc<Usage>,
+    pub(super) strikes: Arc<Strikes>,
     pub(super) places: Arc<Places>,
     address: SocketAddr,
     refusals: Refusals,
@@ -188,6 +190,7 @@ impl Arrival {
             is_plain: greeted.is_plain(),
             timeout_ms: Arc::default(),
             usage: place.usage.clone(),
+            strikes: Arc::default(),
             places: place.places.clone(),
             address,
             refusals: door.refusals.clone(),

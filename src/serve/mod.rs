@@ -37,6 +37,7 @@ mod places;
 mod refusals;
 mod removal;
 mod usage;
+mod failing_connections;
 mod access;
 mod origins;
 mod call;

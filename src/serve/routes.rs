@@ -12,6 +12,7 @@ use axum::routing::{MethodRouter, post};
 
 use super::access::Access;
 use super::call::BodyLimit;
+use super::failing_connections::{Intent, Turns};
 use super::listener::Visitor;
 use super::{App, Call, Failure, json};
 use crate::Service;
@@ -47,13 +48,20 @@ pub(super) fn guarded(
         }
     };
     let access = Arc::new(access);
+    let turns = Arc::new(Turns::new());
     let guard = move |ConnectInfo(visitor): ConnectInfo<Visitor>, mut request: Request, next: Next| {
         let open = visitor.usage.open_request();
         let checked = access.check(&visitor, &mut request);
         request.extensions_mut().insert(BodyLimit(body_bytes));
+        let turns = turns.clone();
         async move {
             let mut response = match checked {
-                Ok(()) => next.run(request.map(|body| open.receive(body))).await,
+                Ok(()) => {
+                    let intent = Intent::of(&request);
+                    turns
+                        .run(&visitor.strikes, intent, next.run(request.map(|body| open.receive(body))))
+                        .await
+                }
                 Err(refusal) => refusal.into_response(),
             };
             if let Some(Rejected { reason, text }) = response.extensions_mut().remove() {

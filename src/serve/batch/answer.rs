@@ -96,6 +96,7 @@ impl Answer {
 
 impl IntoResponse for Answer {
     fn into_response(self) -> Response {
+        let skipped = self.failures.iter().find_map(|(_, failure)| failure.skipped);
         let (status, mut json) = match self.summary() {
             None => (StatusCode::OK, self.json),
             Some((status, fields)) => {
@@ -108,7 +109,7 @@ impl IntoResponse for Answer {
             }
         };
         json.extend_from_slice(b"]}\n");
-        (status, [(CONTENT_TYPE, "application/json")], json).into_response()
+        (status, skipped.map(axum::Extension), [(CONTENT_TYPE, "application/json")], json).into_response()
     }
 }
 
