@@ -1,6 +1,7 @@
 //! The cluster skips a command by itself.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -8,7 +9,7 @@ use lovebird::feeds::{FIRST, InMemory, commands, events};
 use lovebird::operations::{Change, Standing};
 use lovebird::settings::Config;
 use lovebird::subscriptions::Event;
-use lovebird::{FailedRecords, OnceKey, Read};
+use lovebird::{FailedRecords, OnceKey, Read, StateMachine};
 use lovebird_tests::in_memory::{ALL, Cluster, Gate, HookedSum, ServiceCall, restart_all};
 use lovebird_tests::network::{Fault, faulty_network};
 use tokio::time::Instant;
@@ -38,6 +39,32 @@ async fn a_panic_in_the_middle_of_a_batch_costs_only_its_own_command() {
     assert_eq!(client.query((), Read::AsOf(5)).await.unwrap().answer, [1, 2, 3]);
     cluster.assert_equal_states().await;
     assert_eq!(troubles(&cluster.operator()).await, [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_without_a_snapshot_returns_to_its_own_initial_state_of_any_size() {
+    // The larger state has more than 1 MiB, and so waits in a file.
+    for length in [3, 150_000] {
+        let has_started = Arc::new(AtomicBool::new(false));
+        let is_late = has_started.clone();
+        // A later service begins empty, so only the replica's copy has the numbers.
+        let make = move |node| {
+            let mut service = Weak::new(&ALL).service(node);
+            if !is_late.load(Ordering::SeqCst) {
+                StateMachine::restore(&mut service, 1, vec![u64::MAX; length]);
+            }
+            service
+        };
+        let cluster = Cluster::new(1, make).started().await;
+        let client = cluster.client();
+        client.propose(1).await.unwrap();
+        has_started.store(true, Ordering::SeqCst);
+        for poison in [POISON, POISONS] {
+            assert_skipped(&client.propose(poison).await.unwrap_err());
+        }
+        assert_eq!(client.propose(2).await.unwrap().reply, length + 2);
+        assert_eq!(cluster.node(1).status().snapshot, 0);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,19 +3,22 @@
 //! A store rolls its transaction back. A state in memory is loaded from a snapshot again. In both cases, the earlier
 //! records are then applied once more. Only the service sees that: the sessions, the replies and the events are sound.
 
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::sync::{Arc, Mutex};
 
 use bytes::BytesMut;
 
 use crate::error::Stopped;
 use crate::format::entry::{Entry, EntryKind};
+use crate::format::fence::FenceState;
+use crate::format::identity::Membership;
 use crate::format::skip::{KeptRecord, RecordId, Verdicts};
+use crate::format::versions::VersionEntry;
 use crate::monitoring::journal::Severity;
 use crate::ports::log_store::LogStore;
 use crate::ports::past::Base;
 use crate::ports::runtime::lock;
-use crate::ports::snapshot_store::SnapshotStore;
+use crate::ports::snapshot_store::{SnapshotFile, SnapshotMeta, SnapshotStore};
 use crate::replica::interpreter::{Fault, Interpreter};
 use crate::replica::{AppliedState, halt, or_halt, or_halt_on_disk};
 use crate::service::Erased;
@@ -25,14 +28,25 @@ use crate::service::panics::contain;
 /// Number of bytes of entries that are read at a time.
 const READ_BYTES: usize = 4 << 20;
 
+/// A larger initial state waits in a file.
+const INITIAL_BYTES_MAX: usize = 1 << 20;
+
 /// What a replica needs to compute its state in memory again.
 pub(crate) struct Reload {
     pub(crate) log: Arc<dyn LogStore>,
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
     /// Creates a service that the panic has not touched. The old one may hold a poisoned lock or a wrong cache.
     pub(crate) make: Option<Arc<dyn Fn() -> Erased + Send + Sync>>,
-    /// The encoded state before the first entry. A new service is no substitute: it may share its state with the old one.
-    pub(crate) initial: Mutex<Option<Vec<u8>>>,
+    /// The state before the first entry, until the first snapshot. A new service is no substitute: it may share its state with the old one.
+    pub(crate) initial: Mutex<Option<Initial>>,
+}
+
+/// An encoded initial state.
+#[derive(Clone)]
+pub(crate) enum Initial {
+    InMemory(Vec<u8>),
+    /// The file has no name, so it goes with this value or with the process.
+    OnDisk(Arc<dyn SnapshotFile>),
 }
 
 /// A record whose traces are still in the state.
@@ -47,8 +61,34 @@ impl AppliedState {
         if let Some(reload) = lock(&self.reload).clone().filter(|_| machine.store().is_none()) {
             let mut bytes = Vec::new();
             let is_written = machine.capture(machine.version()).is_ok_and(|write| write(&mut bytes).is_ok());
-            *lock(&reload.initial) = is_written.then_some(bytes);
+            let initial = is_written.then(|| {
+                // A full disk must not cost the replica its way back.
+                let file =
+                    (bytes.len() > INITIAL_BYTES_MAX).then(|| self.write_initial(&bytes, &*reload.snapshots));
+                file.and_then(Result::ok).map_or(Initial::InMemory(bytes), Initial::OnDisk)
+            });
+            *lock(&reload.initial) = initial;
         }
+    }
+
+    fn write_initial(
+        &self,
+        state: &[u8],
+        snapshots: &dyn SnapshotStore,
+    ) -> io::Result<Arc<dyn SnapshotFile>> {
+        let meta = SnapshotMeta {
+            cluster: self.origin,
+            group: self.gate.group,
+            last: (0, 0),
+            numbering: FenceState::default(),
+            membership_at: None,
+            membership: Membership::default(),
+            sessions_bytes: 0,
+            version_entry: VersionEntry::default(),
+        };
+        let mut writer = snapshots.create(&meta)?;
+        writer.write_all(state)?;
+        writer.finish_unlisted()
     }
 
     /// Goes back to before the record `index`, which has met `fault` or was held back. Returns that place. `begun` is the
@@ -190,8 +230,10 @@ impl Reload {
     fn restore(&self, base: Base, machine: &mut dyn Machine) -> io::Result<Interpreter> {
         let Some(last) = base.last else {
             let initial = lock(&self.initial).clone();
-            let initial = initial.ok_or_else(|| io::Error::other("the initial state cannot be encoded"))?;
-            machine.restore(machine.version(), &mut &initial[..])?;
+            match initial.ok_or_else(|| io::Error::other("the initial state cannot be encoded"))? {
+                Initial::InMemory(bytes) => machine.restore(machine.version(), &mut &bytes[..])?,
+                Initial::OnDisk(file) => machine.restore(machine.version(), &mut file.open()?)?,
+            }
             return Ok(Interpreter::default());
         };
         let file = self.snapshots.open(last)?;
