@@ -73,7 +73,8 @@ pub(super) fn install(raw: &Connection, shared: &Arc<Shared>) -> Result<()> {
 }
 
 fn instr<'a>([haystack, needle, _]: Arguments<'a>, _: &mut Bounds<'_>) -> Option<Answer<'a>> {
-    let (haystack, needle) = (haystack?, needle?);
+    let haystack = haystack?;
+    let needle = needle?;
     let position = match memmem::find(haystack.bytes, needle.bytes) {
         None => 0,
         Some(at) if at == 0 || haystack.is_blob && needle.is_blob => at + 1,
@@ -85,7 +86,8 @@ fn instr<'a>([haystack, needle, _]: Arguments<'a>, _: &mut Bounds<'_>) -> Option
 }
 
 fn replace<'a>([text, pattern, replacement]: Arguments<'a>, bounds: &mut Bounds<'_>) -> Option<Answer<'a>> {
-    let (text, pattern) = (text?.bytes, pattern?.bytes);
+    let text = text?.bytes;
+    let pattern = pattern?.bytes;
     if matches!(pattern, [] | [0, ..]) {
         return Some(Answer::Text(text.into()));
     }
@@ -114,7 +116,8 @@ enum End {
 }
 
 fn trim<'a>([text, set, _]: Arguments<'a>, bounds: &mut Bounds<'_>, ends: &[End]) -> Option<Answer<'a>> {
-    let (mut text, set) = (text?.bytes, before_nul(set?.bytes));
+    let mut text = text?.bytes;
+    let set = before_nul(set?.bytes);
     if characters(set).count() * TRIM_BYTES_PER_CHARACTER > bounds.length_max {
         return Some(Answer::TooBig);
     }
@@ -134,7 +137,8 @@ fn trim<'a>([text, set, _]: Arguments<'a>, bounds: &mut Bounds<'_>, ends: &[End]
 }
 
 fn unhex<'a>([text, ignored, _]: Arguments<'a>, bounds: &mut Bounds<'_>) -> Option<Answer<'a>> {
-    let (text, ignored) = (text?.bytes, ignored?.bytes);
+    let text = text?.bytes;
+    let ignored = ignored?.bytes;
     if text.len() / 2 >= bounds.length_max {
         return Some(Answer::TooBig);
     }
