@@ -5,6 +5,7 @@
 //! | [`open`] | see and refuse the reads and writes of a connection, and place its temporary files |
 //! | [`SimulatedFiles`] | put the files of a connection on a simulated disk |
 //! | [`watch_memory`] | see and refuse the allocations of a statement |
+//! | [`watch_calls`] | see and refuse the calls of SQLite's own functions |
 //! | [`watch_progress`] | pause and interrupt a long statement |
 //! | [`create_text_function`] | replace a function on text by one that can be interrupted |
 //! | [`has_deferred_violations`] | check deferred foreign keys without a commit |
@@ -13,6 +14,8 @@
 //!
 //! SQLite calls the hooks from C, so a panic in one of them aborts the process.
 
+mod builtins;
+mod calls;
 mod file;
 mod memory;
 mod progress;
@@ -25,6 +28,7 @@ use std::ffi::c_int;
 use std::io;
 use std::path::PathBuf;
 
+pub use calls::{CallError, FunctionCall, redirect_calls, watch_calls};
 pub use memory::{has_lacked_memory, watch_memory};
 pub use progress::watch_progress;
 use rusqlite::{Connection, ffi};
