@@ -2,7 +2,7 @@
 //!
 //! | limit | where SQLite notices it |
 //! |---|---|
-//! | time | between two steps, at each read, at each larger allocation, and in the functions of `sql::searches` |
+//! | time | between two steps, at each read, at each larger allocation, before a function (`sql::work`), and within those of `sql::searches` |
 //! | memory | when one statement allocates |
 //! | disk | before the WAL or a temporary file grows |
 //!

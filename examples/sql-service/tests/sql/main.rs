@@ -3,6 +3,7 @@
 mod replicas;
 mod functions;
 mod searches;
+mod work;
 mod refusals;
 mod requests;
 mod limits;

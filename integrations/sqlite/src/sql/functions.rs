@@ -79,7 +79,7 @@ pub(super) fn install(raw: &Connection, shared: &Arc<Shared>) -> Result<()> {
 }
 
 /// Evaluates `sql` with SQLite's own functions. Each `?` stands for the list of all `arguments`.
-fn original(sql: &str, arguments: &[ValueRef<'_>]) -> Result<Value> {
+pub(super) fn original(sql: &str, arguments: &[ValueRef<'_>]) -> Result<Value> {
     thread_local!(static PLAIN: RefCell<Option<Connection>> = const { RefCell::new(None) });
     let (placeholders, values): (Vec<String>, Vec<Value>) = (1..)
         .zip(arguments)

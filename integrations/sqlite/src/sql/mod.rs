@@ -15,6 +15,8 @@
 //! | `hooks` | counts steps, and watches rowids |
 //! | `functions` | time and random numbers from the log |
 //! | `searches` | `instr`, `replace`, `trim` and `unhex` within the time limit |
+//! | `work` | SQLite's own functions within the time limit |
+//! | `patches` | the work of `json_patch` |
 //!
 //! # Invariants
 //!
@@ -36,6 +38,8 @@ mod hooks;
 pub(crate) mod parameter;
 mod functions;
 mod searches;
+mod work;
+mod patches;
 
 use std::fmt;
 
@@ -73,6 +77,10 @@ const CACHED_SQL_BYTES: usize = 4096;
 /// | `floor`, `ceil`, `ceiling`, `trunc`, `sqrt`, `mod`, `pi` | work, but not in indexes or generated columns |
 /// | `pow`, `ln`, `sin` and the other mathematical functions | missing: their last digits depend on the system |
 /// | a value or a row | has at most 16 MiB, or 256 KiB in a recursive statement under a [step limit](Connection::limit_steps) |
+/// | one call of a function | fails with [`TooBig`](rusqlite::ErrorCode::TooBig) if it could have to visit more than 2^32 bytes. Commands follow this rule from version 9 of Lovebird's rules |
+/// | `LIKE`, `GLOB` | visit the text once for each byte of the pattern from its first `%` or `*` on |
+/// | a JSON path | visits the document once, and again for each 16 bytes of the path. In `json_each` and `json_tree`, once for each byte |
+/// | `json_patch` | visits the keys of one object for each key of the patch, and a 64th of both documents. Keys within arrays do not count |
 ///
 /// Plans never depend on parameters, so `LIKE ?` uses no index.
 ///

@@ -3,6 +3,7 @@
 //!
 //! Old logs replay through these, so each has exactly the results and the errors of its original, also for text that is not UTF-8.
 //! `like` and `glob` stay SQLite's own, because its planner uses no index for a replacement, and another plan can give other results.
+//! `work` bounds those.
 
 use std::collections::HashSet;
 use std::ffi::CStr;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
-use lovebird_core::format::versions::SURVIVAL_VERSION;
+use lovebird_core::format::versions::{BOUNDS_VERSION, SURVIVAL_VERSION};
 use lovebird_core::service::context::Context;
 use rusqlite::config::DbConfig;
 use rusqlite::limits::Limit;
@@ -38,6 +38,8 @@ pub(crate) struct Session {
     /// The transaction must not commit, although SQLite may have kept it open.
     pub(super) is_ruined: Cell<bool>,
     is_committed: Cell<bool>,
+    /// Whether a call of a function is refused if it could take too long.
+    pub(super) bounds_work: Cell<bool>,
 }
 
 impl Session {
@@ -46,6 +48,7 @@ impl Session {
 
     pub(crate) fn new(mut raw: rusqlite::Connection, guard: Arc<Guard>, is_writer: bool) -> Result<Session> {
         let shared = Arc::new(Shared::new(guard));
+        lovebird_sqlite_vfs::redirect_calls(&raw)?;
         functions::install(&raw, &shared)?;
         searches::install(&raw, &shared)?;
         hooks::install(&mut raw, &shared, is_writer)?;
@@ -73,6 +76,7 @@ impl Session {
             schema_version,
             is_ruined,
             is_committed: Cell::new(false),
+            bounds_work: Cell::new(!is_writer),
         })
     }
 
@@ -154,6 +158,11 @@ impl Session {
         let strict =
             (self.is_writer && context.library_version() >= SURVIVAL_VERSION).then(|| context.clone());
         *self.shared.call() = Call { unix_time, random, strict, ..Call::default() };
+        let bounds_work = !self.is_writer || context.library_version() >= BOUNDS_VERSION;
+        // SQLite's planner calls functions, too. A replica that has a statement in its cache must not miss that refusal.
+        if self.bounds_work.replace(bounds_work) != bounds_work {
+            self.raw.flush_prepared_statement_cache();
+        }
         self.shared.guard.has_met_full_disk.store(false, Ordering::Relaxed);
         // SQLite may have ended the transaction, so an excess holds until the library drops it.
         if !self.is_exceeded() {

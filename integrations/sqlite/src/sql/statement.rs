@@ -10,7 +10,7 @@ use rusqlite::{CachedStatement, Column, Error, Params, Result, Row, StatementSta
 use super::accepted::Accepted;
 use super::hooks::{Activity, STEPS_PER_REPORT};
 use super::rules::{self, Kind};
-use super::{CACHED_SQL_BYTES, Session, foreign_keys, quoted, schema, tokens};
+use super::{CACHED_SQL_BYTES, Session, foreign_keys, quoted, schema, tokens, work};
 use crate::failure::refusal;
 use crate::store::notes;
 
@@ -35,7 +35,7 @@ impl<'a> Statement<'a> {
     pub(super) fn new(session: &'a Session, text: &str) -> Result<Self> {
         session.admit()?;
         let accepted = session.accepted.borrow().get(text);
-        session.shared.guard.limits.watch(|| match accepted {
+        work::watch(session, || match accepted {
             Some(accepted) => Statement::reuse(session, accepted),
             None => Statement::compile(session, text),
         })
@@ -175,7 +175,7 @@ impl<'a> Statement<'a> {
         visit: &mut dyn FnMut(&Row<'_>) -> bool,
     ) -> Result<usize> {
         let session = self.session;
-        session.shared.guard.limits.watch(|| self.run_watched(parameters, visit))
+        work::watch(session, || self.run_watched(parameters, visit))
     }
 
     fn run_watched(
