@@ -1,6 +1,6 @@
 //! Keeps an old cluster from serving beside the one that a restore or a rescue has put in its place.
 //!
-//! 1. An operator tells the import or the rescue which cluster the new one replaces. Its first node stores that.
+//! 1. The import or the rescue notes which cluster the new one replaces. Its first node stores that.
 //! 2. Each node that joins the new cluster copies that record.
 //! 3. A node that misses its peers, or finds another cluster at their addresses, asks those where they come from.
 //! 4. If one of them replaces its own cluster, the node marks its directory and stops.

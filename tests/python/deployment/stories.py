@@ -208,7 +208,7 @@ def rescue(nodes: Deployment) -> None:
     nodes.start(0, 1, 2, 3)
     nodes.until("the old node runs", nodes.call, 3, "/status")
     nodes.start(4)
-    nodes.until_logged(3, RIVAL)
+    nodes.until_logged(3, "has retired")
     nodes.lose_volumes(3)
 
     # All pods restart while the empty ones join.

@@ -135,7 +135,7 @@ pub(crate) enum Offline {
     ///
     /// The command shows the state of each disk and the records that may be lost, and asks for confirmation.
     /// It then merges the intact parts of all data directories into a new cluster of one node. The new
-    /// cluster gets a new id, so that the lost nodes cannot rejoin.
+    /// cluster gets a new id, so that the lost nodes cannot rejoin. They stop for good when they meet it.
     Rescue {
         /// Data directory of a surviving node. Repeat the option for every surviving directory, including
         /// corrupt ones.
@@ -154,7 +154,7 @@ pub(crate) enum Offline {
         #[command(flatten)]
         succession: Succession,
     },
-    /// Lets a node start again on a data directory that has retired because of --retire-old. Stop the new cluster
+    /// Lets a node start again on a data directory that has retired after a restore or a rescue. Stop the new cluster
     /// first, or the node retires again.
     Unretire {
         /// The data directory.
@@ -213,7 +213,8 @@ pub(crate) enum Offline {
 /// Says whether a new cluster takes the place of an old one.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Succession {
-    /// Make each node of the old cluster stop for good when it meets the new one. Without this, an import makes a trial.
+    /// Make each node of the old cluster stop for good when it meets the new one. Without this, an import makes a trial,
+    /// and the rescue of a trial stays one. Any other rescue needs no such option.
     /// Give an id, as `lovebird status --json` shows it, to name another cluster than the one that the data comes
     /// from.
     #[arg(long, value_name = "CLUSTER_ID", num_args = 0..=1, require_equals = true, value_parser = cluster_id)]

@@ -53,14 +53,16 @@ pub(super) fn run(
     assessment.join.iter().try_for_each(|(join, _)| check_holes(join))?;
     check_confirmed(&assessment.name, confirm)?;
     let disk = Arc::new(RealDisk);
-    let retire = retirement::asked_for(succession);
+    let asked = retirement::asked_for(succession);
     // A trial stays one, unless it takes the place of another cluster.
     let joined = assessment.join.iter().map(|(join, _)| join.identity());
-    let stays_trial = retire == Retire::Nobody
+    let stays_trial = asked == Retire::Nobody
         && joined
             .chain(surveys.iter().map(|survey| &survey.identity))
             .any(|old| old.cluster.began_as_trial())
         && !directories.iter().any(|directory| fork::is_declared_real(&ReadOnlyDisk, directory));
+    // The nodes that were given up may come back, and must not serve beside a real cluster.
+    let retire = if asked == Retire::Nobody && !stays_trial { Retire::Parent } else { asked };
     let cluster = ClusterId::draw(random_u64(), stays_trial);
     let finish = |report: RescueReport, directory: &std::path::Path| {
         let mut answer = done(&report, directory);

@@ -70,7 +70,7 @@ fn a_survivor_continues_after_the_majority_is_lost() {
     assert_eq!(cluster.propose(1, "x+=1"), (21, 21));
     // A node of the old cluster is refused.
     let said = cluster.node(2).refusal();
-    assert!(said.contains("if that cluster was rescued without this node"), "{said}");
+    assert!(said.contains("has retired"), "{said}");
     // With an empty directory, a node of the old cluster can join the new one.
     let first = address(&cluster, 1).to_owned();
     for id in [2, 3] {

@@ -100,8 +100,7 @@ fn old_nodes_that_start_beside_a_rescued_one_retire() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.propose(1, "x+=1");
     cluster.kill_all();
-    let rescued =
-        json(&format!("rescue --data {} --confirm test --retire-old", cluster.node(1).data.display()));
+    let rescued = json(&format!("rescue --data {} --confirm test", cluster.node(1).data.display()));
     assert_eq!(rescued["retires"], rescued["was"]);
     cluster.node(1).start();
     cluster.node(1).wait_for_readiness(200);

@@ -107,7 +107,9 @@ fn a_rescue_neither_begins_a_trial_nor_ends_one_unasked() {
         }
         cluster.kill_all();
         let data = cluster.nodes[0].data.display();
-        assert_eq!(json(&format!("rescue --data {data} --confirm test {rescue}"))["trial"], is_trial);
+        let rescued = json(&format!("rescue --data {data} --confirm test {rescue}"));
+        assert_eq!(rescued["trial"], is_trial);
+        assert_eq!(rescued["retires"] == rescued["was"], !is_trial, "{rescued}");
         cluster.node(1).start();
         until_shown(&cluster, 1, is_trial);
     }
