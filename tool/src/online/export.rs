@@ -10,7 +10,7 @@ use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::calls::Retained;
 use serde_json::json;
 
-use super::groups::check_only_group;
+use super::groups::GroupMap;
 use super::snapshot::{all_failed, reason};
 use super::{Cluster, records, until_interrupted};
 use crate::failure::Failure;
@@ -62,15 +62,17 @@ pub(super) async fn run(
     let mut partial_file = PartialFile::new(path, if_exists)?;
     let whole = async {
         let (node, export) = begin(cluster, allows_stale).await?;
+        let id = cluster.target.as_ref().map_or(0, |target| target.group);
+        let retained = match records::retained(cluster, &node, id).await {
+            // Whoever accepts a stale state takes what a troubled node can still give.
+            Err(_) if allows_stale => Retained::Nothing,
+            answered => answered?,
+        };
         if group.is_none() {
-            let advice = "make a backup of all groups with --out DIR, or name one with --group";
-            check_only_group(cluster, TASK, advice).await?;
+            check_is_whole(cluster, &retained).await?;
         }
         let broken = |error| cluster.failure(TASK, error, "status");
         let written = receive(export, &mut partial_file, |told| output.progress(told), broken).await?;
-        let id = cluster.target.as_ref().map_or(0, |target| target.group);
-        // The file is complete, so it stays even if the node is gone now.
-        let retained = records::retained(cluster, &node, id).await.unwrap_or(Retained::Nothing);
         partial_file.verify().map(|()| (node, written, retained))
     };
     let (node, written, retained) = until_interrupted(whole).await?.ok_or_else(interrupted)?;
@@ -81,6 +83,19 @@ pub(super) async fn run(
         answer.json["group"] = group.into();
     }
     Ok(records::warn_of_lack(answer, &retained))
+}
+
+/// Refuses a file that would lack a part of the cluster's data. The operator could take it for a backup.
+async fn check_is_whole(cluster: &Cluster, retained: &Retained) -> Result<(), Failure> {
+    let lack = match GroupMap::find(cluster, TASK).await? {
+        Some(_) => "would cover only group 0, but the cluster has further groups",
+        None if matches!(retained, Retained::Nothing) => return Ok(()),
+        None => "would lack the records that the service retains",
+    };
+    let reason = format!(
+        "a single file {lack}: make a backup with --out DIR, or take only one group's state with --group"
+    );
+    Err(cluster.failure(TASK, OperatorError::Refused(reason), "status"))
 }
 
 pub(super) fn interrupted() -> Failure {

@@ -137,6 +137,10 @@ async fn the_backup_of_a_lone_topic_has_its_records() {
     for number in 1..=5 {
         node.client().with_timeout(LONG).propose(number.to_string()).await.unwrap();
     }
+    let file = site.machine.path("one");
+    let refusal = run(&site.online(&format!("export {}", file.display()))).refused();
+    assert!(refusal.contains("would lack the records") && !file.exists(), "{refusal}");
+    assert_eq!(export(&site, "--group 0", "one")["lacks_records"], true);
     let backup = export(&site, "--out", "backups");
     assert_eq!(backup["index"], 5);
     site.machine.stop().await;
