@@ -41,7 +41,8 @@ impl LiveFeeds {
     /// Adds a feed. It waits for its source's groups, if the cluster lacks them.
     ///
     /// # Errors
-    /// [`StartError::Config`] if the feed is invalid, if its name is taken, or if it is a link that begins with a state.
+    /// [`StartError::Config`] if the feed is invalid, if its name is taken, or if it is a link that begins with a state or writes into
+    /// the table of a source.
     pub fn add(&self, feed: Feed) -> Result<(), StartError> {
         if feed.is_link_with_state() {
             return Err(InvalidPlan::LateLink(feed.shown_name().to_owned()).into_start_error());
@@ -52,7 +53,7 @@ impl LiveFeeds {
     /// Adds a source.
     ///
     /// # Errors
-    /// [`StartError::Config`] if the source is invalid, or if its name is taken.
+    /// [`StartError::Config`] if the source is invalid, if its name is taken, or if it would share a table with a source or a link.
     pub fn add_source(&self, source: SourceFeed) -> Result<(), StartError> {
         self.extend(|plan| plan.add_source(source))
     }

@@ -20,6 +20,10 @@ pub(super) enum InvalidPlan {
     GroupName { feed: String, reason: String },
     #[error("two sources have the name {0}: rename one")]
     TwoSources(String),
+    #[error(
+        "the source {owner} deletes the rows that its outside table lacks, so {other} must not write into the same table: give each its own"
+    )]
+    SharedTable { owner: String, other: String },
     #[error("two feeds have the name {0}: rename one")]
     TwoFeeds(String),
     #[error("the feed {0} would read its own dead letters: give them another topic")]
@@ -93,6 +97,27 @@ impl Plan {
                 return Err(InvalidPlan::TwoFeeds(name.to_owned()));
             }
             check_feed(feed)?;
+        }
+        self.check_owned_tables()
+    }
+
+    /// A source's truncate or reset would delete the rows of any other writer of its table.
+    fn check_owned_tables(&self) -> Result<(), InvalidPlan> {
+        let sources = self.sources.iter().map(|source| (source.name(), source.target_name()));
+        let links = self.feeds.iter().filter_map(|feed| match &feed.definition.kind {
+            Kind::Link(target) => Some((feed.shown_name(), target.as_str())),
+            _ => None,
+        });
+        let writers: Vec<(&str, &str)> = sources.chain(links).collect();
+        for owner in self.sources.iter().filter(|source| source.owns_target()) {
+            for &(name, target) in &writers {
+                if target == owner.target_name() && name != owner.name() {
+                    return Err(InvalidPlan::SharedTable {
+                        owner: owner.name.clone(),
+                        other: name.to_owned(),
+                    });
+                }
+            }
         }
         Ok(())
     }

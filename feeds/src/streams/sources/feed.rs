@@ -124,7 +124,8 @@ impl<R, C: Connector<Item = RowChange<R>>> Incoming<C> {
     /// Keeps a table equal to the outside one. `split` returns the key and the value of a row. No two rows may have
     /// the same key.
     ///
-    /// Let nothing else write to this table: **a truncate and a reset delete all rows that the outside table lacks**.
+    /// Let no client write to this table: **a truncate and a reset delete all rows that the outside table lacks**. A node refuses a
+    /// second source or a link into it.
     pub fn into_table<T: AnyTable>(
         self,
         table: impl Into<String>,
@@ -187,6 +188,11 @@ impl SourceFeed {
 
     pub(crate) fn target_name(&self) -> &str {
         &self.target.name
+    }
+
+    /// Whether a truncate or a reset deletes all rows of the target that the outside table lacks.
+    pub(crate) fn owns_target(&self) -> bool {
+        self.target.is_table()
     }
 
     /// Checks what needs no cluster. The error is a sentence.

@@ -62,6 +62,10 @@ impl Target {
     pub(super) fn table<K: TableKey, V: Data>(name: String) -> Target {
         Target { rows: Some(RowQueries::new::<K>()), ..Target::keyed::<Table<K, V>>(name) }
     }
+
+    pub(super) fn is_table(&self) -> bool {
+        self.rows.is_some()
+    }
 }
 
 /// Returns the group and the command for the change of one row.

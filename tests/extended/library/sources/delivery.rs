@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use lovebird::services::NoService;
-use lovebird::sources::RowChange;
-use lovebird::tables::TableClient;
+use lovebird::sources::{RowChange, connect};
+use lovebird::tables::{Step, TableClient};
 use lovebird::{Primary, Read};
 use lovebird_tests::in_memory::{Cluster, until};
 
@@ -111,4 +111,15 @@ async fn a_node_does_not_start_with_a_wrong_target_or_a_repeated_name() {
         lovebird::NodeBuilder::only_groups().groups("shops", 1, |_| Shop::default()).source(source.clone());
     assert!(Successor::new(program.clone()).refusal().await.contains("has no such groups"));
     assert!(Successor::new(program.source(source)).refusal().await.contains("two sources have the name"));
+}
+
+#[tokio::test]
+async fn the_table_of_a_source_takes_no_other_source_and_no_link() {
+    let program = || super::resets::program(&Queue::default(), 1).groups("shops", 1, |_| Shop::default());
+    let source = connect("second", Queue::default).into_table::<Owners>("owners", |row| row);
+    let link = sales("shops").link::<Owners, _>("second", "owners", |_| None::<Step<String, u64>>);
+    for program in [program().source(source), program().feed(link)] {
+        let refusal = Successor::new(program).refusal().await;
+        assert!(refusal.contains("so second must not write into the same table"), "{refusal}");
+    }
 }
