@@ -248,7 +248,7 @@ impl<S: Service> NodeBuilder<S> {
     }
 
     /// Limits each caller to some services, and gives it client sessions and idempotency keys of its own. The rules hold
-    /// on all ports. They need [TLS](NodeBuilder::tls), and [`crate::security`] has an example.
+    /// on all ports. Without [TLS](NodeBuilder::tls), the node does not start. [`crate::security`] has an example.
     ///
     /// Give all nodes the same rules. **A node with such rules and one without do not recognize each other's
     /// idempotency keys.** So stop the writers while you add or remove this call, and retry no earlier request afterwards.

@@ -113,10 +113,16 @@ impl Settings {
         }
         config.tenants =
             config.tenants.map(|tenants| tenants.for_node(jobs)).transpose().map_err(StartError::Config)?;
-        if config.tenants.is_some() && (access.tls.is_none() || access.is_insecure) {
+        if config.tenants.is_some() && access.is_insecure {
             tracing::warn!(
                 "the node's own port takes callers without a certificate, and they get around the rules for tenants"
             );
+        } else if config.tenants.is_some() && access.tls.is_none() {
+            return Err(StartError::Config(
+                "a tenant is known by its certificate, so the rules for tenants need TLS. To let callers without one get around \
+                 the rules, use --insecure (`NodeBuilder::insecure`)"
+                    .to_owned(),
+            ));
         }
         program.groups = groups.definitions(config.rebalances)?;
         let platform = Arc::new(RealPlatform { config: config.clone(), access, port, wanted });

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use lovebird::clients::{Cause, ClientOptions, TransportError};
 use lovebird::operations::OperatorError;
-use lovebird::security::{Action, Caller, CallerRole, Denied, default_rules};
+use lovebird::security::{Action, Caller, CallerRole, Denied, Tenants, default_rules};
 use lovebird::subscriptions::SubscribeError;
 use lovebird::{Client, NodeBuilder, ProposeError, Read};
 use lovebird_core::ports::access::Authorizer;
@@ -97,4 +97,16 @@ async fn a_node_with_two_addresses_denies_only_once() {
     let client = Client::<Sum>::discovering(transport, ["alias".to_owned()], ClientOptions::default());
     until("the client knows all members", || (client.addresses().len() == 4).then_some(())).await;
     client.with_timeout(LONG).propose(1).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tenants_without_tls_need_insecure() {
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
+    let address = ports::free_address();
+    let builder = NodeBuilder::new(Sum::default).cluster("c").id(1).member(1, &address).listen(&address);
+    let builder = builder.data_dir(&data).tenants(Tenants::new("only for this test", |_, _, _| false));
+    let refused = builder.clone().start().await.unwrap_err().to_string();
+    assert!(refused.contains("the rules for tenants need TLS") && !data.exists(), "{refused}");
+    builder.insecure().start().await.unwrap().shutdown().await;
 }
