@@ -18,8 +18,10 @@ pub(super) struct Access {
     pub(super) pages: WebPages,
     /// The name of the server's own service.
     pub(super) service: String,
-    /// Whether that service has no routes. The program's routes then apply the rules for tenants themselves.
+    /// Whether that service has no routes.
     pub(super) is_hidden: bool,
+    /// Whether the program's routes apply the rules for tenants themselves.
+    pub(super) has_open_routes: bool,
     /// The path and the name of each further service that has routes.
     pub(super) mounts: Vec<(String, String)>,
     pub(super) query_paths: Vec<&'static str>,
@@ -84,7 +86,7 @@ impl Access {
             Some(_) if caller.role == CallerRole::Node => {
                 Err(Denied::new(format!("{caller} may not {action}: this needs a client certificate")))
             }
-            Some(_) if self.is_hidden && service == self.service => Ok(()),
+            Some(_) if self.has_open_routes && service == self.service => Ok(()),
             Some(tenants) => tenants.check(caller, action, Target::Service(service)),
             None => Ok(()),
         }

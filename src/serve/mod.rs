@@ -108,6 +108,8 @@ pub struct Server<S: Service> {
     routes: Router<App<S>>,
     /// Whether callers reach the service only through `routes`.
     is_hidden: bool,
+    /// Whether each tenant reaches `routes`. Only a hidden service has this.
+    has_open_routes: bool,
     tasks: Vec<Task<S>>,
     query_paths: Vec<&'static str>,
     probe_paths: Vec<&'static str>,
@@ -143,6 +145,7 @@ impl<S: Service> Server<S> {
             other_names: Vec::new(),
             routes: Router::new(),
             is_hidden: false,
+            has_open_routes: false,
             tasks: Vec::new(),
             query_paths: Vec::new(),
             probe_paths: Vec::new(),
@@ -296,11 +299,16 @@ impl<S: Service> Server<S> {
         Server { routes: self.routes.merge(routes), ..self }
     }
 
-    /// Leaves out `/commands`, `/batch`, `/queries` and `/events`, and the service's own Kafka topics. The rules for
-    /// [tenants](Server::tenants) then do not judge your routes as uses of this service, so each route must call [`Tenants::check`].
-    /// Rust clients can still reach the service, unless those rules deny that.
+    /// Leaves out `/commands`, `/batch`, `/queries` and `/events`, and the service's own Kafka topics. Rust clients can still reach the
+    /// service, unless the rules for [tenants](Server::tenants) deny that. Those rules judge your routes as uses of this service.
     pub fn only_own_routes(self) -> Self {
         Server { is_hidden: true, ..self }
+    }
+
+    /// Like [`Server::only_own_routes`], but a [tenant](Server::tenants) needs no permission for this service to call your routes.
+    /// **So each route must call [`Tenants::check`].**
+    pub fn only_own_routes_open_to_all_tenants(self) -> Self {
+        Server { is_hidden: true, has_open_routes: true, ..self }
     }
 
     /// Runs the future that `work` returns on each node, from the node's start to its end. If the future panics, the node stops.

@@ -91,6 +91,7 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
         tenants: node.access().tenants().cloned(),
         service: server.routing.groups().unwrap_or(FIRST).to_owned(),
         is_hidden: server.is_hidden,
+        has_open_routes: server.has_open_routes,
         mounts: server.mounts.iter().map(|mount| (mount.path.clone(), mount.name.clone())).collect(),
         query_paths: server.query_paths,
         probe_paths: server.probe_paths,

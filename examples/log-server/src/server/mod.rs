@@ -91,7 +91,7 @@ fn server(command_line: &CommandLine, flags: Flags) -> Result<Server<Catalog>, B
     let follower = Follower::new(shared.clone(), topics.clone(), feeds.clone());
     let server = Server::new(Catalog::default)
         .recommended()
-        .only_own_routes()
+        .only_own_routes_open_to_all_tenants()
         .routes(http::routes(shared))
         .suggestions(SUGGESTIONS)
         .other_groups(Kind::Topic.noun(), 0, |_| Topic::default())

@@ -1,6 +1,7 @@
 //! A server with a topic, a table, a job and a further service, and with JSON routes for each.
 //!
-//! With `MARKET_SECRET`, it has tenants: `app` may use all services, and `guest` only the first one and `prices`. With
+//! With `MARKET_SECRET`, it has tenants: `app` may use all services, `guest` only the first one and `prices`, and `reader` may only
+//! query. With `MARKET_ONLY_OWN`, `POST /own` is the only route of the first service. With
 //! `MARKET_WEBHOOK`, it posts the orders there, and puts those that are refused into the topic `refused`. With `MARKET_SAMPLES`,
 //! it has a table of types whose JSON is hard to describe, and its job answers from all groups. With `MARKET_OWN_BATCH`, it uses
 //! the paths of some batches itself.
@@ -11,7 +12,7 @@ mod types;
 use lovebird::Primary;
 use lovebird::feeds::{DeadLetter, FIRST, commands};
 use lovebird::jobs::JobVersion;
-use lovebird::security::{Target, Tenants};
+use lovebird::security::{Action, Target, Tenants};
 use lovebird::serve::axum::{Json, Router, routing::post};
 use lovebird::serve::{Server, kafka};
 use lovebird::tables::Table;
@@ -41,11 +42,13 @@ pub fn main() -> std::process::ExitCode {
         .other_groups("visits", 1, |_| Primary::<Totals>::default())
         .described_service_routes::<Primary<Totals>, ()>("visits");
     if let Ok(secret) = std::env::var("MARKET_SECRET") {
-        server = server.tenants(Tenants::new(secret, |caller, _, target| match (&*caller.name, target) {
-            ("app", Target::Service(_)) | ("guest", Target::Service(FIRST | "prices")) => true,
-            (name, Target::ConsumerGroup(id)) => name == id,
-            _ => false,
-        }));
+        server =
+            server.tenants(Tenants::new(secret, |caller, action, target| match (&*caller.name, target) {
+                ("app", Target::Service(_)) | ("guest", Target::Service(FIRST | "prices")) => true,
+                ("reader", Target::Service(_)) => action == Action::Query,
+                (name, Target::ConsumerGroup(id)) => name == id,
+                _ => false,
+            }));
     }
     if let Ok(url) = std::env::var("MARKET_WEBHOOK") {
         let webhook = Webhook::new(&url).expect("the URL is valid");
@@ -62,6 +65,9 @@ pub fn main() -> std::process::ExitCode {
         let own = || post(async || Json("its own"));
         let routes = Router::new().route("/batch", own()).route("/services/{name}/batch", own());
         server = server.routes(routes).query_path("/tables/prices/batch");
+    }
+    if std::env::var_os("MARKET_ONLY_OWN").is_some() {
+        server = server.only_own_routes().routes(Router::new().route("/own", post(async || Json("its own"))));
     }
     server.main()
 }

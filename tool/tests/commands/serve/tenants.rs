@@ -27,15 +27,21 @@ type Visits = Primary<Totals>;
 
 const APP: &str = "client-app";
 const GUEST: &str = "client-guest";
+const READER: &str = "client-reader";
 
 fn market(size: u64) -> (Cluster, Certificates) {
+    market_with(size, &[])
+}
+
+fn market_with(size: u64, variables: &[&str]) -> (Cluster, Certificates) {
     let mut cluster = stopped_with("market", size);
     let folder = cluster.directory().join("certs");
     let certificates = Certificates::create_in(folder.clone());
-    run(&format!("certificates --cluster test --clients guest --out {}", folder.display())).done();
+    run(&format!("certificates --cluster test --clients guest,reader --out {}", folder.display())).done();
     for id in cluster.ids() {
         certificates.give_to(&mut cluster, id, "");
         cluster.node(id).launcher = vec!["env".into(), "MARKET_SECRET=only for this test".into()];
+        cluster.node(id).launcher.extend(variables.iter().copied().map(String::from));
     }
     start(&mut cluster);
     (cluster, certificates)
@@ -93,6 +99,13 @@ fn a_tenant_keeps_to_its_services_and_away_from_feeds_and_jobs() {
             .await;
         assert!(linked.unwrap_err().contains("feeds and jobs"));
     });
+}
+
+#[test]
+fn the_rules_for_tenants_also_guard_a_server_with_only_its_own_routes() {
+    let (cluster, certificates) = market_with(1, &["MARKET_ONLY_OWN=1"]);
+    let status = |owner| post_as(&cluster, &certificates.flags(owner), "/own", "").0;
+    assert_eq!([APP, READER].map(status), [200, 403]);
 }
 
 #[test]
