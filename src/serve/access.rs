@@ -3,12 +3,12 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use axum::extract::Request;
-use axum::http::{Method, StatusCode};
+use axum::http::{Method, StatusCode, Uri};
 use lovebird_core::ports::access::{Authorizer, Rejection};
 use lovebird_transport::web_pages::WebPages;
 
 use super::listener::Visitor;
-use super::{Failure, origins};
+use super::{Failure, origins, parameters};
 use crate::security::{Action, Caller, CallerRole, Denied, Target, Tenants};
 
 #[derive(Clone)]
@@ -48,6 +48,7 @@ impl Access {
             self.document_path == Some(path) && matches!(*method, Method::GET | Method::HEAD);
         if !reads_document {
             self.judge(&caller, method, path)
+                .and_then(|()| self.judge_past(&caller, method, request.uri()))
                 .map_err(|denied| Failure::refusal(StatusCode::FORBIDDEN, Rejection::Denied, denied))?;
         }
         if self.tenants.is_some() {
@@ -79,6 +80,20 @@ impl Access {
 
     pub(super) fn judge(&self, caller: &Caller, method: &Method, path: &str) -> Result<(), Denied> {
         let (service, action) = self.target_of(method, path);
+        self.permit(caller, action, service)
+    }
+
+    /// The parameter `at` asks for a past state. That has data which has since been deleted, like the log.
+    fn judge_past(&self, caller: &Caller, method: &Method, uri: &Uri) -> Result<(), Denied> {
+        let given: Vec<(String, String)> = parameters::read(uri).unwrap_or_default();
+        if given.iter().all(|(name, _)| name != "at") {
+            return Ok(());
+        }
+        let (service, _) = self.target_of(method, uri.path());
+        self.permit(caller, Action::Subscribe, service)
+    }
+
+    fn permit(&self, caller: &Caller, action: Action, service: &str) -> Result<(), Denied> {
         catch_unwind(AssertUnwindSafe(|| (self.rules)(caller, &action)))
             .unwrap_or_else(|_| Err(Denied::new("the rules for callers have panicked")))?;
         match &self.tenants {

@@ -53,7 +53,7 @@ impl Handler {
         history_server::serve(self.servers.source.clone(), group, self.account.clone(), question)
     }
 
-    /// A client needs the permission to query or to subscribe. An operator needs the permission to export the state.
+    /// A client needs the permission to subscribe. An operator needs the permission to export the state.
     fn admit_question(&self, question: &Question) -> TransportResult<()> {
         let action = match question {
             Question::Register { incarnation: incarnation @ 1.., .. } => {
@@ -63,7 +63,7 @@ impl Handler {
             // The live state costs the commands a pause, like a snapshot.
             Question::State { index: None } => Action::Export,
             _ if self.permissions.caller.role == CallerRole::Operator => Action::Export,
-            Question::Query { .. } | Question::Blame { .. } => Action::Query,
+            // A past state has data that has since been deleted, like the log. So the permission to query is not enough.
             _ => Action::Subscribe,
         };
         self.permissions.check(action)?;

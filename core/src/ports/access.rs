@@ -79,9 +79,9 @@ pub enum Action {
     Status,
     /// Propose commands.
     Propose,
-    /// Ask queries.
+    /// Ask queries of the present state.
     Query,
-    /// Read the log, and the whole state.
+    /// Read the log, the whole state, and past states.
     Subscribe,
     /// Read a node's measurements and events.
     Monitor,

@@ -109,6 +109,29 @@ fn the_rules_for_tenants_also_guard_a_server_with_only_its_own_routes() {
 }
 
 #[test]
+fn a_past_state_needs_the_permission_to_subscribe() {
+    let (cluster, certificates) = market(1);
+    assert_eq!(post_as(&cluster, &certificates.flags(APP), "/commands", "").0, 200);
+    let address = cluster.http(1).address().replace("127.0.0.1", "localhost");
+    let runtime = Runtime::new().unwrap();
+    for (owner, past) in [(APP, 200), (READER, 403)] {
+        let over_http = ["read=linearizable", "at=1", "%61t=1"].map(|parameter| {
+            let url = format!("https://{address}/queries?timeout_ms=50000&{parameter}");
+            send(curl_as(&certificates.flags(owner)).arg(&url).args(["-d", "\"tea\""])).0
+        });
+        assert_eq!(over_http, [200, past, past], "{owner}");
+        runtime.block_on(async {
+            let client = lovebird::connect_tls::<Visits>(certificates.tls(owner), [&cluster.nodes[0].raft]);
+            let client = client.with_timeout(WAIT_TIMEOUT);
+            for (read, expected) in [(Read::Linearizable, 200), (Read::AsOf(1), past)] {
+                let answered = client.query("tea".into(), read).await;
+                assert_eq!(answered.err().map_or(200, |error| error.http_status()), expected, "{owner}");
+            }
+        });
+    }
+}
+
+#[test]
 fn a_batch_keeps_to_the_services_and_the_keys_of_its_tenant() {
     let (cluster, certificates) = market(1);
     let batch = |owner, path| post_as(&cluster, &certificates.flags(owner), path, "same");
