@@ -209,12 +209,24 @@ impl NodeFlags {
                 self.key_expiry_ms()
             );
         }
-        let data = self.data.to_string_lossy();
-        if data.starts_with(['~', '\'', '%']) || data.contains(['$', '"', '“']) {
-            let path = std::path::absolute(&self.data).unwrap_or_default();
-            tracing::warn!("no shell has expanded or unquoted --data, so the data is in {}", path.display());
-        }
         self.kafka.warn();
+    }
+
+    /// Refuses to create a data directory whose path was meant for a shell. It would not be on the intended volume.
+    pub(super) fn check_data(&self) -> Outcome {
+        let data = self.data.to_string_lossy();
+        if !data.starts_with(['~', '\'', '%']) && !data.contains(['$', '"', '“']) {
+            return Ok(());
+        }
+        if !self.data.try_exists()? {
+            return Err(
+                "no shell has expanded or unquoted --data: write the path out. If you mean exactly this name, create the directory"
+                    .into(),
+            );
+        }
+        let path = std::path::absolute(&self.data).unwrap_or_default();
+        tracing::warn!("no shell has expanded or unquoted --data, so the data is in {}", path.display());
+        Ok(())
     }
 
     /// People write 0 for "never".

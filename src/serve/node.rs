@@ -49,6 +49,7 @@ impl<S: Service> Server<S> {
 pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> Outcome {
     survive_other_signals()?;
     flags.warn();
+    flags.check_data()?;
     let counts: Vec<u32> =
         server.mounts.iter().map(|mount| mount.count(&server.declared)).collect::<Result<_, _>>()?;
     let builder = flags.place(server.builder(), server.routing.groups().is_some());

@@ -47,6 +47,23 @@ fn a_variable_is_understood_or_named_in_a_warning() {
 }
 
 #[test]
+fn a_path_that_no_shell_has_expanded_gets_no_new_data() {
+    let mut cluster = Cluster::stopped_shared(1, &[]);
+    let folder = cluster.directory().to_owned();
+    let node = cluster.node(1);
+    node.launcher = vec!["env".into(), format!("--chdir={}", folder.display())];
+    for path in ["~/data", "$STATE_DIRECTORY/data", "%S/data", "'data'", "“data”"] {
+        node.data = path.into();
+        let refusal = node.refusal();
+        assert!(refusal.contains("write the path out") && !folder.join(path).exists(), "{refusal}");
+    }
+    // Earlier releases have put the data there.
+    fs::create_dir(folder.join(&node.data)).unwrap();
+    node.start();
+    node.wait_for_readiness(200);
+}
+
+#[test]
 fn a_preferred_zone_that_cannot_work_is_explained() {
     let mut cluster = Cluster::stopped_shared(1, &["--leader-zone=east"]);
     let refusal = cluster.node(1).refusal();
