@@ -58,6 +58,7 @@ impl Authority {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         if is_new {
+            hide_keys_from_git(directory)?;
             let certificate = params.self_signed(&key).map_err(io::Error::other)?;
             // PEM allows text before a certificate. The name marks the CA as ours, and tells the CAs in a list apart.
             write_pair(directory, "ca", &format!("# {name}\n{}", certificate.pem()), &key)?;
@@ -132,6 +133,15 @@ fn params(name: &str, validity: Duration) -> CertificateParams {
 
 fn stem(owner: &Caller) -> String {
     format!("{}-{}", owner.role, owner.name)
+}
+
+/// Keeps `git add` from publishing the keys. A `.gitignore` that exists is the user's, and stays.
+fn hide_keys_from_git(directory: &Path) -> io::Result<()> {
+    let path = directory.join(".gitignore");
+    if path.exists() {
+        return Ok(());
+    }
+    fs::write(&path, "/*.key\n").map_err(|error| at(&path, error))
 }
 
 /// Never replaces a file. Only the user can read the key.

@@ -291,6 +291,7 @@ fn wrong_files_get_clear_errors_and_nothing_is_overwritten() {
         "{again}"
     );
     assert_eq!(fs::metadata(certificates.0.join("ca.key")).unwrap().permissions().mode() & 0o777, 0o600);
+    assert_eq!(fs::read_to_string(certificates.0.join(".gitignore")).unwrap(), "/*.key\n");
 }
 
 #[test]
