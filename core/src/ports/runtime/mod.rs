@@ -88,6 +88,9 @@ pub fn unix_time() -> u64 {
     chosen::unix_time()
 }
 
+/// Whether [`time_suspended`] sees each suspend. A simulated machine has none.
+pub(crate) const SEES_SUSPENDS: bool = cfg!(any(target_os = "linux", madsim));
+
 /// Grows by the time for which the machine is suspended. [`Instant`] skips that time. Works only on Linux.
 pub(crate) fn time_suspended() -> Duration {
     cfg_select! {

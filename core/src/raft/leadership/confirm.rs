@@ -57,7 +57,8 @@ impl Consensus {
         // have arrived. The margin lets the lease last until the check below.
         let may_lapse = self.read_lease < self.lease || self.patience.factor() > 1;
         let is_lapsing = may_lapse && !self.has_lease(term, self.read_lease * 9 / 10);
-        let confirm = if is_lapsing { Confirm::Quorum } else { confirm };
+        // A leader that misses a suspend of its machine would wake up, and trust a lease that has long ended.
+        let confirm = if is_lapsing || !runtime::SEES_SUSPENDS { Confirm::Quorum } else { confirm };
         let policy = match confirm {
             Confirm::Quorum if self.is_cut_off() || !self.may_probe() => {
                 return Err("no majority answers this leader".to_owned());
