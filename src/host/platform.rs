@@ -42,6 +42,9 @@ pub trait Platform: Send + Sync {
         false
     }
 
+    /// A start has failed with this error, and the host will try a repair. The simulator checks that something was damaged.
+    fn on_repair(&self, _error: &StartError) {}
+
     /// The incarnation that the data directory gets if it is new.
     fn new_incarnation(&self) -> u64 {
         runtime::random_u64()

@@ -28,6 +28,7 @@ impl Host {
         let mut repair = RepairState { is_requested, ..RepairState::default() };
         let node = match self.start_once(&repair).await {
             Err(error) if self.may_repair(&repair) && concerns_own_files(&error) => {
+                self.platform.on_repair(&error);
                 self.mend(error, &mut repair).await?;
                 self.start_once(&repair).await?
             }

@@ -196,7 +196,8 @@ pub(crate) trait Machine: Send {
 
     /// Says why the last call has panicked. `None` if the store is at fault, and not the record.
     fn last_failure(&self) -> Option<FailureKind> {
-        Some(FailureKind::Panic)
+        // In a simulated run, a panic is a finding. A stop reports it at once, and with its cause.
+        (!cfg!(madsim)).then_some(FailureKind::Panic)
     }
 
     /// Undoes the records after `last` in a store's open transaction. [`Machine::commit`] must follow.

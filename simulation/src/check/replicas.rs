@@ -128,6 +128,11 @@ impl Checker {
         state.compare(node, applied)
     }
 
+    /// A run of a node makes a second attempt to start after a repair. That attempt begins with a new state.
+    pub(crate) fn on_attempt_to_start(&self, node: u64, run: u64) {
+        self.state().last_applied.remove(&(node, run));
+    }
+
     /// Records that a primary has executed a request. Only the leader of the term is allowed to execute requests. This rule also holds if
     /// the resulting command is never committed.
     pub fn on_execute(&self, replica: Replica, term: u64) {

@@ -65,15 +65,7 @@ async fn run_node(env: &Arc<Environment>, state: &Arc<NodeState>) -> Option<Repl
         Err(error) => {
             env.checker.on_lifecycle(id, run, Transition::Refused, || error.to_string());
             *lock(&state.message) = error.to_string();
-            let removed =
-                matches!(error, StartError::Removed { .. } | StartError::Stopped(Stopped::Removed(_)));
-            let outdated = matches!(&error, StartError::Stopped(reason) if state.is_outdated(reason, env));
-            // A node that knows of its removal may first find another flaw in its old directory, such as a job that was deleted since.
-            let was_removed = state.removed.load(Ordering::Relaxed);
-            if !state.is_removed(removed || was_removed) && !state.may_stop() && !outdated {
-                let message = format!("node {id} refused to start run {run}: {error}");
-                env.checker.violation(Invariant::NoUnexpectedStop, message);
-            }
+            check_refusal(env, state, &error);
             // The host has shut the node down.
             state.close_port();
             let refused = state.running().take();
@@ -81,6 +73,18 @@ async fn run_node(env: &Arc<Environment>, state: &Arc<NodeState>) -> Option<Repl
         }
     }
     None
+}
+
+/// Checks that a fault explains why a start has failed.
+fn check_refusal(env: &Environment, state: &NodeState, error: &StartError) {
+    let removed = matches!(error, StartError::Removed { .. } | StartError::Stopped(Stopped::Removed(_)));
+    let outdated = matches!(error, StartError::Stopped(reason) if state.is_outdated(reason, env));
+    // A node that knows of its removal may first find another flaw in its old directory, such as a job that was deleted since.
+    let was_removed = state.removed.load(Ordering::Relaxed);
+    if !state.is_removed(removed || was_removed) && !state.may_stop() && !outdated {
+        let message = format!("node {} refused to start run {}: {error}", state.id, state.run());
+        env.checker.violation(Invariant::NoUnexpectedStop, message);
+    }
 }
 
 /// Shuts down a node, but does not end its process. Keeps one handle to the node for some time. The handle is dropped at a random time
@@ -153,6 +157,7 @@ impl Observer for StartObserver {
     fn on_files(&self, storage: &Storage) {
         let log = storage.first_log.state();
         check_vote(&self.env, &self.state, log.vote.map_or(0, |vote| vote.term));
+        self.env.checker.on_attempt_to_start(self.state.id, self.state.run());
         self.state.was_newer.fetch_or(self.build == Build::Newer, Ordering::Relaxed);
         *lock(&self.files) = Some((storage.log.clone(), storage.groups.clone()));
     }
@@ -162,5 +167,10 @@ impl Observer for StartObserver {
             lock(&self.files).take().expect("a node opens its files before it listens");
         let log = shared_log.group(0);
         *self.state.running() = Some(Replica { node: node.clone(), group: 0, log, shared_log, stores });
+    }
+
+    fn on_repair(&self, error: &StartError) {
+        self.env.checker.tally("repairs at a start");
+        check_refusal(&self.env, &self.state, error);
     }
 }

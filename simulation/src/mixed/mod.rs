@@ -27,8 +27,12 @@ pub(crate) mod poisons;
 pub(crate) mod instants;
 mod waiting;
 
+use std::pin::pin;
 use std::sync::Arc;
 
+use futures_util::future::select;
+
+use crate::check::Invariant;
 use crate::cluster::Cluster;
 use crate::cluster::steps::inject_planned_faults;
 use crate::plan::Plan;
@@ -36,7 +40,13 @@ use crate::plan::Plan;
 /// Injects the faults of a plan into the cluster of a user's workload, and plays its script.
 pub(crate) async fn inject_faults(plan: &Plan, cluster: &Arc<Cluster>) {
     if plan.script.is_none() {
-        return inject_planned_faults(plan, cluster).await;
+        let watch = async {
+            let broken = check::repairs::watch_without_script(cluster).await;
+            cluster.checker().violation(Invariant::NoUnexpectedStop, broken.to_string());
+            std::future::pending::<()>().await;
+        };
+        select(pin!(inject_planned_faults(plan, cluster)), pin!(watch)).await;
+        return;
     }
     assert!(!plan.has_all_incidents(), "this plan needs a `check::Workload` that calls `all_incidents`");
     let scene = scene::Scene::open(plan, cluster, None);

@@ -28,6 +28,9 @@ pub(crate) trait Observer: Send + Sync {
 
     /// The node answers calls, but has not introduced itself to the others yet.
     fn on_listening(&self, _node: &AnyNode) {}
+
+    /// The node would refuse to start, if it did not repair itself.
+    fn on_repair(&self, error: &StartError);
 }
 
 pub(super) struct SimulatedPlatform {
@@ -64,6 +67,10 @@ impl Platform for SimulatedPlatform {
             observer.on_listening(node);
         });
         Box::pin(async { Ok(listener) })
+    }
+
+    fn on_repair(&self, error: &StartError) {
+        self.observer.on_repair(error);
     }
 
     fn new_incarnation(&self) -> u64 {
