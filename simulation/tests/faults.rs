@@ -64,7 +64,8 @@ fn every_fault_has_an_effect() {
     assert!(run_faults(&[Fault::DiskFull { node: 2 }]).stops > 0);
     assert!(run_faults(&[Fault::Wipe { node: 2 }]).stops > 0);
     // The choice 0 destroys a sector of the log.
-    assert!(run_faults(&[Fault::FlipBit { node: 2, choice: 0 }]).stops > 0);
+    let damaged = run_faults(&[Fault::FlipBit { node: 2, choice: 0 }]);
+    assert!(damaged.changes.contains_key("repairs at a start"), "{damaged:?}");
     for fault in [
         Fault::Kill { target: leader },
         Fault::CrashInDisk { target: leader, operation: 3, unsynced: UnsyncedData::Subset(7) },

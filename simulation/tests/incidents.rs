@@ -194,7 +194,7 @@ fn each_incident_happens_to_a_correct_workload_which_is_told_of_it() {
         ("jump of many clocks", None, "jump of many clocks", None),
         ("tight disks", Some("SizedDisks"), "tight disks", None),
         ("flood", Some("SizedDisks"), "flood", None),
-        ("poison", Some("Skips"), "skipped commands", Some("Skip")),
+        ("poison", None, "skipped commands", Some("Skip")),
         ("damage", None, "damage", None),
         ("short log", None, "short log", None),
         ("lost file", None, "lost file", None),
@@ -328,8 +328,7 @@ fn only_a_command_that_is_offered_for_it_is_skipped_at_a_risk() {
             };
             jars(Flaw::None).commands_for_incidents(undoable).all_incidents()
         });
-        let outcomes =
-            (1..=8).map(|seed| scenario.plan(plan(&scenario, seed, &["Skips"], &["poison"])).run());
+        let outcomes = (1..=8).map(|seed| scenario.plan(plan(&scenario, seed, &[], &["poison"])).run());
         let passed = outcomes.inspect(|outcome| assert_eq!(outcome.broken(), None, "{outcome}"));
         passed.filter(|outcome| outcome.stats.changes.contains_key("skips at a risk")).count()
     };
@@ -362,7 +361,7 @@ fn a_workload_is_told_of_a_feed_that_stops_after_a_restore() {
 #[test]
 fn a_skip_does_not_hide_a_panic_of_the_service() {
     let scenario = Scenario::of("jars", || jars(Flaw::PanicsAtJar(3)).all_incidents());
-    let (invariant, report) = first_report(&scenario, &["Skips"], &[]);
+    let (invariant, report) = first_report(&scenario, &[], &[]);
     assert_eq!(invariant, Invariant::NoPanic, "{report}");
     assert!(report.contains("this jar is broken"), "{report}");
 }

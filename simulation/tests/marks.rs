@@ -73,7 +73,7 @@ fn links_are_cut_at_a_mark_and_heal() {
     }
 }
 
-/// The run is too short for a snapshot. So only the checker calls `snapshot`, for its digests.
+/// The run is too short for a snapshot. So once the replicas have copied their initial states, only the checker calls `snapshot`.
 #[test]
 fn marks_in_clients_and_checks_and_early_visits_leave_the_run_as_it_is() {
     let outside = ["a customer fills a basket", "an inspector looks at the till", "the till is counted"];
@@ -83,6 +83,7 @@ fn marks_in_clients_and_checks_and_early_visits_leave_the_run_as_it_is() {
     plan.subscribers.clear();
     let Outcome { stats, .. } = run(plan.clone());
     plan.at_marks = outside.map(|mark| MarkFault::new(mark, Effect::Kill)).into();
+    plan.at_marks[2].from_ms = 1000;
     assert_eq!(run(plan.with_fault_at_mark(too_late)).stats, stats);
 }
 

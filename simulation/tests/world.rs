@@ -34,7 +34,7 @@ fn assert_prints(arguments: &[&str], code: i32, parts: &[&str]) {
 #[test]
 fn stores_skips_archivers_and_a_restore_meet_and_repeat_exactly() {
     let folder = tempfile::tempdir().unwrap();
-    let features = ["OnDisk", "Keys", "Timers", "Skips", "Archiver", "SecondArchiver"];
+    let features = ["OnDisk", "Keys", "Timers", "Archiver", "SecondArchiver"];
     let plan = save(folder.path(), &features, &["damaged store", "poison", "restore"]);
     let parts = [
         "damaged store",
@@ -94,7 +94,7 @@ fn script_that_cannot_happen_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     for (feature, incident, message) in [
         ("Skips", "poisson", "unknown incident \"poisson\": expected one of"),
-        ("Keys", "poison", "the incident \"poison\" does not fit"),
+        ("Stops", "poison", "the incident \"poison\" does not fit"),
         ("Link", "backup", "the feature Link needs shards"),
         ("Disk", "backup", "unknown variant `Disk`"),
     ] {

@@ -53,11 +53,15 @@ pub(super) fn apply(config: &mut Config, env: &Environment, state: &NodeState, r
     if has(Feature::DefaultTimeouts) {
         config.has_fast_failover = is_fast_in_drill(env.seed, state.id);
     }
-    config.repairs = has(Feature::Repair) && !of_node.once_in(6);
+    if has(Feature::NoRepair) {
+        config.repairs = false;
+    }
     config.log_bytes = has(Feature::SmallLogs).then_some(8 << 10);
-    config.failed_records = has(Feature::Skips).then(|| {
-        if all_skip(env.seed) || of_node.once_in(3) { FailedRecords::skip() } else { FailedRecords::park() }
-    });
+    if has(Feature::Stops) {
+        config.failed_records = None;
+    } else if has(Feature::Parks) && !of_node.once_in(3) {
+        config.failed_records = Some(FailedRecords::park());
+    }
     if has(Feature::LargeStates) {
         config.delays_snapshots = Some(of_cluster.coin_flip());
         config.waits_for_members = Some(!of_start.once_in(6));
@@ -80,11 +84,6 @@ pub(super) fn apply(config: &mut Config, env: &Environment, state: &NodeState, r
             config.auto_join = Some(AutoJoin { candidates: Vec::new(), initial_nodes: env.members.len() });
         }
     }
-}
-
-/// Whether all nodes skip a record that fails without an operator.
-pub(crate) fn all_skip(seed: u64) -> bool {
-    !Rng::new(seed, 52).once_in(3)
 }
 
 /// Whether a node has fast failover in a drill. That holds for all nodes, for some or for none.

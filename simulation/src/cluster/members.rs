@@ -281,6 +281,7 @@ impl NodeState {
     pub(super) fn forget_cluster(&self, if_empty: IfEmpty) {
         self.has_lost_writes.store(true, Ordering::Relaxed);
         *lock(&self.if_empty) = if_empty;
+        self.risks_loss.store(false, Ordering::Relaxed);
         self.term.store(0, Ordering::Relaxed);
         self.removed.store(false, Ordering::Relaxed);
         self.removal_requested.store(false, Ordering::Relaxed);

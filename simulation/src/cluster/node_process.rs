@@ -140,6 +140,13 @@ async fn start(env: &Arc<Environment>, state: &Arc<NodeState>, run: u64) -> Resu
             Err(StartError::NoContact { .. }) if !(env.has_script && state.is_damaged()) => {
                 lovebird_core::sometimes!("a node with an empty disk reaches no other node, and tries again");
             }
+            // The disk is lost for good, so the operator follows this advice.
+            Err(StartError::Config(advice)) if advice.contains("--replace-risking-loss") => {
+                lovebird_core::sometimes!("a node replaces its disk at a risk, after its check has failed");
+                state.risks_loss.store(true, Ordering::Relaxed);
+                // The tasks of the failed attempt close their files.
+                runtime::sleep(Duration::from_millis(1)).await;
+            }
             Err(error) => return Err(error),
         }
     }

@@ -29,6 +29,7 @@ pub(super) fn config(env: &Environment, state: &NodeState, run: u64) -> Config {
         rebalances: env.groups.is_some_and(|groups| groups.rebalances),
         zone: env.zone_of(state.id).map(zone_name),
         leader_zone: env.leader_zone_of(state.id, run).map(zone_name),
+        checks_replacement: !state.risks_loss.load(Ordering::Relaxed),
         has_fast_failover: has_fast_failover(env.seed, state.id, run),
         ..with_small_limits(state.machine.config(), env, run)
     };

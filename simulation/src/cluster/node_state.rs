@@ -22,6 +22,8 @@ pub(crate) struct NodeState {
     pub(super) exists: AtomicBool,
     /// If the node's log is empty at its start, this option selects what the node does.
     pub(super) if_empty: Mutex<IfEmpty>,
+    /// Whether the operator replaces the lost disk without the check that no group needs it.
+    pub(super) risks_loss: AtomicBool,
     /// `removal_requested`: an operator has requested the node's removal. `removed`: the node was told that it was removed.
     pub(super) removal_requested: AtomicBool,
     pub(super) removed: AtomicBool,
@@ -85,6 +87,7 @@ impl NodeState {
             runs: AtomicU64::new(0),
             exists: AtomicBool::new(is_initial),
             if_empty: Mutex::new(if is_initial { IfEmpty::Form } else { IfEmpty::Wait }),
+            risks_loss: AtomicBool::new(false),
             removal_requested: AtomicBool::new(false),
             removed: AtomicBool::new(false),
             term: AtomicU64::new(0),

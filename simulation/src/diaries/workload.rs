@@ -120,8 +120,7 @@ impl Diaries {
                     self.diary(Workload::groups_without_keys(SHARDS, count, |_| S::new()), has_link);
                 if has_link {
                     let link = events::<S, Row>(SHARDS).link::<S, _>("forward", SHARDS, forward);
-                    // The search for a link's former name would shift the timing of the saved plans.
-                    shards = shards.feed(link.batch_records(3).allow_repeated_commands());
+                    shards = shards.feed(link.batch_records(3));
                 }
                 first.and(self.with_readers(shards, SHARDS))
             }

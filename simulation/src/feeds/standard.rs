@@ -64,10 +64,7 @@ impl Standard {
                     Ok(())
                 })
             }),
-            // The search for a link's former name would shift the timing of the saved plans.
-            commands
-                .link::<Ledger, _>("link", ledgers.name(), |command| Entry::all_of(command.name))
-                .allow_repeated_commands(),
+            commands.link::<Ledger, _>("link", ledgers.name(), |command| Entry::all_of(command.name)),
         ];
         let portable = add_all(setup, feeds, seed);
 

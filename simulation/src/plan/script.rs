@@ -49,10 +49,15 @@ pub(crate) enum Feature {
     Sink,
     /// A job, its topic and its table, and a source.
     Jobs,
-    /// The nodes survive records that fail. Some skip them, and others wait for an operator.
+    /// Has no effect, because the nodes skip and repair by default. Saved plans name it.
+    #[serde(alias = "Repair")]
     Skips,
-    /// Most nodes repair themselves.
-    Repair,
+    /// At a record that fails, most nodes wait for an operator.
+    Parks,
+    /// A record that fails would stop its replicas, so none fails.
+    Stops,
+    /// The nodes neither scrub nor repair without an operator.
+    NoRepair,
     AutoJoin,
     /// The disks have a size, so the nodes keep their ledgers of room.
     SizedDisks,

@@ -23,8 +23,9 @@ const SERVE_TIMEOUT: Duration = Duration::from_secs(10);
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Time limit for all members to run and follow the leader. This limit is used only if the members change. A node with a new disk needs
-/// this time to become a member again. The other time limits begin after this step.
-const MEMBERS_TIMEOUT: Duration = Duration::from_secs(20);
+/// this time to become a member again. It may first check for 25 s whether the cluster can spare its former disk. The other time limits
+/// begin after this step.
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The probe waits for the service's next timer only if it is due within this time.
 const TIMER_HORIZON: Duration = Duration::from_secs(10);

@@ -147,7 +147,6 @@ impl Setup {
             JobVersion::new(JOB, number, shape.job_groups[number as usize - 1], move || Tally::new(number))
                 .stream(commands::<Topic<Click>>(CLICKS), Click::time, |click| Some(Input::Click(click)))
                 .table(changes::<Pages>(PAGES), |change| Some(Input::Page(change)))
-                .allow_partial_input()
                 .lateness(Duration::from_millis(shape.lateness_ms))
                 .idle_after(shape.idle_after.unwrap_or(Duration::MAX));
         if shape.has_reports {

@@ -21,7 +21,6 @@ use lovebird_core::ports::runtime::Instant;
 use lovebird_core::ports::transport::Status;
 
 use super::{Kind, VISITOR, some_of};
-use crate::cluster::features::all_skip;
 use crate::lock;
 use crate::mixed::cast::{Errand, Sent, Turn};
 use crate::mixed::poisons::Poison;
@@ -30,8 +29,8 @@ use crate::plan::{Direction, Fault, Feature, Rng, Target, unsynced};
 
 pub(crate) const KIND: Kind = Kind {
     name: "poison",
-    weight: 5,
-    fits: |plan| plan.has(Feature::Skips),
+    weight: 3,
+    fits: |plan| plan.has_all_incidents() && !plan.has(Feature::Stops),
     play: |scene, rng| Box::pin(play(scene, rng)),
 };
 
@@ -220,7 +219,7 @@ impl Episode<'_> {
                     cluster.ids().into_iter().for_each(|node| {
                         cluster.inject(&Fault::RestartInProcess { target: Target::Node(node) })
                     });
-                } else if !has_proofs || !all_skip(plan.seed) || self.has_rival() {
+                } else if !has_proofs || plan.has(Feature::Parks) || self.has_rival() {
                     self.skip(!has_proofs).await;
                 }
                 next_step.set(Instant::now() + PATIENCE);

@@ -125,7 +125,7 @@ impl Operator<'_> {
                 continue;
             };
 
-            if !self.scene.plan.has(Feature::Repair) || self.has_lasted(&alarm) {
+            if self.scene.plan.has(Feature::NoRepair) || self.has_lasted(&alarm) {
                 return self.repair_replica(node, label).await;
             }
         }

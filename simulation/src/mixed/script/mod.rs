@@ -21,8 +21,8 @@ const FEATURES: [(Feature, u64); 17] = [
     (Feature::Link, 3),
     (Feature::Sink, 6),
     (Feature::Jobs, 25),
-    (Feature::Skips, 2),
-    (Feature::Repair, 2),
+    (Feature::Parks, 6),
+    (Feature::NoRepair, 3),
     (Feature::AutoJoin, 3),
     (Feature::SizedDisks, 3),
     (Feature::MixedTimeouts, 3),
@@ -34,8 +34,8 @@ const FEATURES: [(Feature, u64); 17] = [
 ];
 
 /// These are drawn from a stream of their own. So a seed keeps its other features and its faults when one is added here.
-const FURTHER_FEATURES: [(Feature, u64); 3] =
-    [(Feature::LeaderTask, 5), (Feature::LargeStates, 4), (Feature::SmallDisks, 5)];
+const FURTHER_FEATURES: [(Feature, u64); 4] =
+    [(Feature::LeaderTask, 5), (Feature::LargeStates, 4), (Feature::SmallDisks, 5), (Feature::Stops, 8)];
 
 /// The features that do not need the library's own workloads.
 const FOR_ANY_WORKLOAD: [Feature; 3] = [Feature::MixedTimeouts, Feature::Archiver, Feature::SecondArchiver];
@@ -55,11 +55,14 @@ pub(crate) fn draw(preset: &Preset, seed: u64) -> Plan {
             FURTHER_FEATURES.iter().filter(|(_, rarity)| further.once_in(*rarity)).map(|(it, _)| *it),
         );
     }
-    script.features.retain(|feature| *feature != Feature::Jobs || preset.incidents.is_empty());
+    script
+        .features
+        .retain(|feature| !matches!(feature, Feature::Jobs | Feature::Stops) || preset.incidents.is_empty());
     script.features.extend(preset.features);
     let drawn = script.features.clone();
     script.features.retain(|feature| match feature {
         Feature::Primary => !drawn.contains(&Feature::OnDisk),
+        Feature::Parks => !drawn.contains(&Feature::Stops),
         Feature::OlderLibrary => plan.has_builds(),
         Feature::Link | Feature::SmallLogs => plan.groups.is_some(),
         Feature::SmallDisks => !drawn.contains(&Feature::Jobs),
@@ -208,7 +211,7 @@ pub(crate) fn check(plan: &Plan) -> Result<(), String> {
         let is_for_users = matches!(feature, Feature::OnDisk | Feature::Splits | Feature::SmallDisks)
             || shape::FEATURES.iter().any(|(known, _)| known == feature);
         let lacks = match feature {
-            Feature::AllIncidents => continue,
+            Feature::AllIncidents | Feature::Skips => continue,
             _ if is_for_users && plan.has(Feature::AllIncidents) => continue,
             Feature::Splits => "the feature AllIncidents",
             _ if !plan.has_diaries() && !FOR_ANY_WORKLOAD.contains(feature) => "the scenario `world`",

@@ -55,7 +55,7 @@ pub(crate) const PRESETS: &[Preset] = &[
         incidents: OF_DATABASES,
         ..WORLD
     },
-    Preset { name: "world-poison", features: &[Feature::Skips], incidents: &[faults::poison::KIND], ..WORLD },
+    Preset { name: "world-poison", incidents: &[faults::poison::KIND], ..WORLD },
     Preset { name: "world-jobs", features: &[Feature::Jobs], ..WORLD },
     Preset {
         name: "world-archives",

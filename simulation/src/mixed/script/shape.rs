@@ -6,8 +6,8 @@ use crate::plan::{Feature, Groups, Plan, Rng, Script};
 
 /// The features that need nothing from a workload. An entry `(feature, n)` turns that feature on in one of `n` runs, on average.
 pub(super) const FEATURES: [(Feature, u64); 9] = [
-    (Feature::Skips, 2),
-    (Feature::Repair, 2),
+    (Feature::Parks, 6),
+    (Feature::NoRepair, 3),
     (Feature::AutoJoin, 3),
     (Feature::SizedDisks, 3),
     (Feature::MixedTimeouts, 3),
@@ -21,7 +21,7 @@ pub(super) const FEATURES: [(Feature, u64); 9] = [
 const TELLING: [Kind; 4] = [
     Kind { weight: 3, ..faults::restore::KIND },
     Kind { weight: 3, ..faults::reshape::KIND },
-    Kind { weight: 4, ..faults::poison::KIND },
+    Kind { weight: 2, ..faults::poison::KIND },
     faults::lost_majority::KIND,
 ];
 
