@@ -136,3 +136,19 @@ fn cluster_recovers_from_a_reshape_and_from_the_incident_after_it() {
     let parts = ["finished reshapes", "lost disk", "\"recoveries\": 2", "a second process gave the same"];
     assert_prints(&["replay", "--plan", &plan], 0, &parts);
 }
+
+#[test]
+fn cluster_recovers_from_a_changed_build_a_failing_caller_and_missing_volumes() {
+    let folder = tempfile::tempdir().unwrap();
+    let incidents = ["changed build", "failing caller", "missing volumes"];
+    let plan = save(folder.path(), &["OneByOne", "Timers"], &incidents);
+    let parts = [
+        "builds that do not serve",
+        "refused repeats",
+        "\"commands between failing ones\": 10",
+        "\"missing volumes\": 1",
+        "\"recoveries\": 3",
+        "a second process gave the same",
+    ];
+    assert_prints(&["replay", "--plan", &plan], 0, &parts);
+}

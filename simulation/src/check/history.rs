@@ -86,6 +86,7 @@ impl Checker {
     pub(crate) fn on_divergence(&self, group: u32, found: &Divergence) {
         let mut state = self.state();
         if !state.is_broken(None)
+            && !state.changed.contains(&group)
             && state.risked.range((group, found.first)..=(group, found.last)).next().is_none()
         {
             state.report(

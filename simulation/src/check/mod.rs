@@ -161,6 +161,8 @@ impl Stats {
 struct State {
     /// The group and the log index of each skip at a risk.
     risked: BTreeSet<(u32, u64)>,
+    /// The groups in which a build has changed history on purpose.
+    changed: BTreeSet<GroupId>,
     stats: Stats,
     /// Start of the run, measured in true time. The clocks of nodes may drift, so they cannot measure this time.
     start: Option<Duration>,
@@ -309,6 +311,7 @@ impl Checker {
     pub(crate) fn new(formatters: Formatters, initial_digest: u64, keep: Retention) -> Self {
         let state = State {
             risked: BTreeSet::new(),
+            changed: BTreeSet::new(),
             stats: Stats::default(),
             start: None,
             trace: DefaultHasher::new(),

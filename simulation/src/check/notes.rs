@@ -29,6 +29,11 @@ impl Checker {
         self.state().risked.insert((group, index));
     }
 
+    /// A replica of this group gets a build that changes history. The audit may find that, and keeps its finding for long.
+    pub(crate) fn on_changed_history(&self, group: u32) {
+        self.state().changed.insert(group);
+    }
+
     /// Records a rescue or a restore. The new cluster may use the terms and the indexes of the old one again.
     pub(crate) fn on_new_cluster(&self) {
         for checker in self.further().iter().chain([self]) {
@@ -37,6 +42,7 @@ impl Checker {
             state.directories.clear();
             state.done.clear();
             state.risked.clear();
+            state.changed.clear();
             state.versions.forget_cluster();
         }
     }

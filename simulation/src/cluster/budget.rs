@@ -53,6 +53,11 @@ impl Cluster {
         (voters.len() >= VOTERS_MIN && !may_leave).then(|| voters.into_iter().collect())
     }
 
+    /// Like [`Cluster::steady_voters`], if no node has had any damage.
+    pub(crate) fn intact_voters(&self) -> Option<Vec<u64>> {
+        self.steady_voters().filter(|_| self.undamaged() == self.ids())
+    }
+
     /// Like [`Cluster::steady_voters`], if each further group has three voters, too.
     pub(crate) fn redundant_voters(&self) -> Option<Vec<u64>> {
         let mut placements =

@@ -99,7 +99,9 @@ impl Cluster {
             let (report, state) = (replica.node.groups_report(), &self.machines[&id]);
             report.directory.into_iter().for_each(|directory| self.env.checker.on_directory(id, directory));
             let is_outdated = state.was_newer.load(Ordering::Relaxed) && *lock(&state.build) == Build::Older;
-            if state.may_stop() || is_outdated || replica.node.stopped().now_or_never().is_some() {
+            let may_park = state.changed_build_id().is_some();
+            if state.may_stop() || is_outdated || may_park || replica.node.stopped().now_or_never().is_some()
+            {
                 continue;
             }
             for status in report.replicas {

@@ -15,6 +15,8 @@ pub(crate) mod observer;
 pub(crate) mod marks;
 mod members;
 mod older_copy;
+mod volume;
+mod changed_build;
 mod forged_vote;
 mod voter_restart;
 pub(crate) mod groups;

@@ -13,6 +13,7 @@ use lovebird_core::sometimes::unobserved;
 use lovebird_storage::log::Prepare;
 use lovebird_storage::{Log, LogOptions};
 
+use super::changed_build::USUAL_BUILD;
 use super::groups::NAME;
 use super::{Environment, NodeState, Software, address};
 use crate::lock;
@@ -29,6 +30,7 @@ pub(super) fn config(env: &Environment, state: &NodeState, run: u64) -> Config {
         rebalances: env.groups.is_some_and(|groups| groups.rebalances),
         zone: env.zone_of(state.id).map(zone_name),
         leader_zone: env.leader_zone_of(state.id, run).map(zone_name),
+        build: state.changed_build_id().unwrap_or(USUAL_BUILD),
         checks_replacement: !state.risks_loss.load(Ordering::Relaxed),
         has_fast_failover: has_fast_failover(env.seed, state.id, run),
         ..with_small_limits(state.machine.config(), env, run)
@@ -42,8 +44,9 @@ pub(super) fn config(env: &Environment, state: &NodeState, run: u64) -> Config {
     let if_empty = *lock(&state.if_empty);
     // A member that has lost its disk needs this setting while its log is empty. Later, the operator may remove it.
     let mut rng = Rng::new(env.seed, 2_000_000 * state.id + run);
-    config.replaces =
-        if_empty == IfEmpty::Replace && !(rng.coin_flip() && unobserved(|| has_entries(env, state, run)));
+    config.replaces = if_empty == IfEmpty::Replace
+        && !state.lacks_volume.load(Ordering::Relaxed)
+        && !(rng.coin_flip() && unobserved(|| has_entries(env, state, run)));
     // If the plan removes members, all initial members may be gone. A node with a new disk then needs other contacts.
     let needs_contacts = if_empty == IfEmpty::Wait
         || (config.replaces && env.removes_members)

@@ -47,6 +47,8 @@ pub(crate) struct NodeState {
     pub(super) restart_signal: Notify,
     /// The build of the service that the node uses after its next start.
     pub(super) build: Mutex<Build>,
+    /// The one run of the node that has a build which changes history, and the id of that build.
+    pub(super) changed_build: Mutex<Option<(u64, u64)>>,
     /// Whether the node has ever run the newer build.
     pub(super) was_newer: AtomicBool,
     /// The message with which the node has last stopped by itself, or refused to start.
@@ -99,6 +101,7 @@ impl NodeState {
             is_dismissed: AtomicBool::new(false),
             restart_signal: Notify::new(),
             build: Mutex::default(),
+            changed_build: Mutex::default(),
             was_newer: AtomicBool::new(false),
             message: Mutex::default(),
             downtimes: AtomicU64::new(0),
@@ -160,6 +163,6 @@ impl NodeState {
     }
 
     pub(super) fn may_stop(&self) -> bool {
-        self.has_failing_disk() || self.is_damaged()
+        self.has_failing_disk() || self.is_damaged() || self.lacks_volume.load(Ordering::Relaxed)
     }
 }

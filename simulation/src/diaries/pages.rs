@@ -8,7 +8,7 @@ use lovebird::check::Rng;
 use lovebird::{Context, Keyed};
 use serde::{Deserialize, Serialize};
 
-use crate::service::nanos;
+use crate::service::{faults, nanos};
 use crate::workload::mix;
 
 /// The shortest log time for which an idempotency key is kept. After it, a client's repeated command may rightly add a second row.
@@ -190,7 +190,7 @@ impl Pages {
             action,
             index: context.index(),
             time: context.time(),
-            random: context.random().next_u64(),
+            random: context.random().next_u64() ^ u64::from(faults::changes_row()),
             before: self.digest(),
             flaw: self.flaw_of(context, cause, action),
         }

@@ -49,6 +49,9 @@ pub(crate) trait Cast: Send + Sync {
 
     fn on_turn(&self, poison: u64, turn: Turn);
 
+    /// Makes a record give another result when this run of a node applies it. Only a diary in memory does that.
+    fn change_record(&self, node: NodeId, run: u64, group: GroupId, index: u64);
+
     /// Whether the workload has commands for this need.
     fn can_meet(&self, group: GroupId, need: Need) -> bool;
 
@@ -110,6 +113,11 @@ pub(crate) enum Errand {
     Needed(Need),
     /// The poisoned command with this number. All attempts have one idempotency key, if the run has keys.
     Poison(u64),
+    /// A command for [`Need::Undoable`] that gets the poison with this number. A repeat has the bytes of the visitor's last such command.
+    Failing {
+        number: u64,
+        is_repeat: bool,
+    },
 }
 
 pub(crate) enum Sent {

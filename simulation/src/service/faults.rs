@@ -19,6 +19,7 @@ thread_local! {
     static SERVICE_FAULTS: RefCell<BTreeMap<NodeId, ServiceFaults>> = const { RefCell::new(BTreeMap::new()) };
     static TIMERS_END: RefCell<BTreeMap<GroupId, u64>> = const { RefCell::new(BTreeMap::new()) };
     static EMITS_USER_EVENTS: Cell<bool> = const { Cell::new(false) };
+    static CHANGES_NEXT_ROW: Cell<bool> = const { Cell::new(false) };
 }
 
 /// The build of the service that a node runs.
@@ -95,6 +96,16 @@ pub(crate) fn emit_user_events() {
 /// See [`emit_user_events`].
 pub(crate) fn emits_user_events() -> bool {
     EMITS_USER_EVENTS.get()
+}
+
+/// Makes the next row of a diary differ, as under a build with a changed rule. Call it right before a replica applies the record.
+pub(crate) fn change_next_row() {
+    CHANGES_NEXT_ROW.set(true);
+}
+
+/// Returns `true` once after [`change_next_row`].
+pub(crate) fn changes_row() -> bool {
+    CHANGES_NEXT_ROW.take()
 }
 
 fn with_current_node<T: Default>(access: impl FnOnce(&mut ServiceFaults) -> T) -> T {

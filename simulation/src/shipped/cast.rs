@@ -1,6 +1,6 @@
 //! How a workload takes part in incidents, and which of them can apply to it.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use super::lives::Lives;
 use super::programs::Programs;
 use super::recording::Record;
 use super::skips;
+use crate::lock;
 use crate::mixed::cast::{Cast, Errand, Fork, Lineage, Sent, Turn, Visitor};
 use crate::mixed::faults;
 use crate::mixed::instants::Instants;
@@ -117,6 +118,14 @@ impl Cast for RecordedCast {
         skips::on_turn(&self.lives, poison, turn);
     }
 
+    fn change_record(&self, node: NodeId, run: u64, group: GroupId, index: u64) {
+        let present = self.lives.present();
+        if let Some(recorded) = present.with_id(group) {
+            let position = present.position_of(&recorded.group);
+            lock(&self.lives.changed_records).insert((node, run, position, index));
+        }
+    }
+
     fn can_meet(&self, group: GroupId, need: Need) -> bool {
         self.clients.draw_for(group, Some(need), &mut Rng::new(0, 0)).is_some()
     }
@@ -138,7 +147,8 @@ impl Cast for RecordedCast {
     }
 
     fn visitor(&self, address: u64, through: Option<&[NodeId]>) -> Box<dyn Visitor> {
-        Box::new(Guest { caller: self.clients.connect(address, through), poison: OnceCell::new() })
+        let caller = self.clients.connect(address, through);
+        Box::new(Guest { caller, poison: OnceCell::new(), last_failing: Cell::new(None) })
     }
 }
 
@@ -147,6 +157,7 @@ struct Guest {
     caller: Caller,
     /// All attempts send the same poisoned command.
     poison: OnceCell<Option<Drawn>>,
+    last_failing: Cell<Option<Drawn>>,
 }
 
 impl Guest {
@@ -181,6 +192,15 @@ impl Guest {
                     false => caller.send(drawn, OpKind::Propose).await,
                 }
             }
+            Errand::Failing { number, is_repeat } => {
+                let repeated = self.last_failing.take().filter(|_| is_repeat);
+                let drawn = repeated.or_else(|| self.draw(group, Some(Need::Undoable)))?;
+                let lives = &caller.all.lives;
+                lives.doomed.wait_in(lives.present().with_id(group)?, Some(drawn.bytes.clone()), number);
+                let error = caller.send(&drawn, OpKind::Propose).await;
+                self.last_failing.set(Some(drawn));
+                error
+            }
         }
     }
 }
@@ -191,7 +211,11 @@ impl Visitor for Guest {
     }
 
     fn read(&self, group: GroupId, read: Read, timeout: Duration) -> LocalBoxFuture<'_, Result<(), String>> {
-        let kind = if matches!(read, Read::Lease) { ReadKind::Lease } else { ReadKind::Linearizable };
+        let kind = match read {
+            Read::Lease => ReadKind::Lease,
+            Read::Stale => ReadKind::Stale,
+            _ => ReadKind::Linearizable,
+        };
         let rng = Rng::new(runtime::random_u64(), 0);
         Box::pin(async move { self.caller.read_from(Some(group), kind, timeout, rng).await.map(drop) })
     }

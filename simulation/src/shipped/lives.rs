@@ -49,6 +49,8 @@ pub(super) struct Lives {
     /// The feeds whose stop is already in `story`.
     stopped_feeds: Mutex<BTreeSet<String>>,
     pub(super) doomed: Doomed,
+    /// The records that a changed build has yet to apply. Each has the node, its run, the group's position and the log index.
+    pub(super) changed_records: Mutex<BTreeSet<(u64, u64, usize, u64)>>,
     ids: AtomicU64,
     /// A paragraph for each incident that the workload is told of, with its time.
     story: Mutex<Vec<(u64, String)>>,
@@ -77,6 +79,7 @@ impl Lives {
             causes: Causes::new(plan.has_all_incidents()),
             may_keep_seed: plan.has_builds(),
             doomed: Doomed::default(),
+            changed_records: Mutex::default(),
             ids: AtomicU64::new(0),
             story: Mutex::default(),
             stopped_feeds: Mutex::default(),

@@ -21,7 +21,7 @@ use super::recording::{Record, RecordedGroup, Recording};
 use super::skips;
 use crate::check::Invariant;
 use crate::lock;
-use crate::service::nanos;
+use crate::service::{faults, nanos};
 use crate::trace::EventKind;
 
 /// A replica's state is kept after its first record, after each restore, and then at this distance.
@@ -56,6 +56,8 @@ struct Progress {
     /// Set from a restore until the next record.
     disturbance: Option<Disturbance>,
     next_state_index: u64,
+    /// Whether a changed build has made the state wrong. The replica's results then do not count, so nobody may see them.
+    is_changed: bool,
 }
 
 impl Witness {
@@ -201,6 +203,10 @@ impl Observer for Witness {
             unobserved(|| {
                 skips::on_skip(lives, watch.group(), index, &format!("node {node}"), *may_lack_room)
             });
+        } else if lock(&self.lives.changed_records).remove(&(node, run, self.position, index)) {
+            lovebird_core::sometimes!("a new build changes what an old record does");
+            lock(&self.progress).is_changed = true;
+            faults::change_next_row();
         }
     }
 
@@ -211,6 +217,9 @@ impl Observer for Witness {
     }
 
     fn on_output(&self, context: &Context, outputs: Outputs) {
+        if lock(&self.progress).is_changed {
+            return;
+        }
         let watch = self.watch();
         let mut history = watch.group().history();
         let Some(record) = history.record_mut(context.index()) else { return };
@@ -251,7 +260,8 @@ impl Observer for Witness {
 
     fn wants_state(&self, index: u64) -> bool {
         let may_spin = self.watch().ends_series_of_wakes(index);
-        !self.is_previous && (may_spin || index >= lock(&self.progress).next_state_index)
+        let progress = lock(&self.progress);
+        !self.is_previous && !progress.is_changed && (may_spin || index >= progress.next_state_index)
     }
 
     fn on_state(&self, context: &Context, read: &dyn Fn() -> Option<StateOutline>) {
@@ -286,6 +296,7 @@ impl Observer for Witness {
         let is_new = progress.index == 0 && progress.disturbance.is_none();
         progress.disturbance = Some(if is_new { Disturbance::Restart } else { Disturbance::CatchUp });
         progress.next_state_index = 0;
+        progress.is_changed = false;
     }
 
     fn on_query(&self, context: &Context, query: &[u8]) {

@@ -1,7 +1,7 @@
 //! A machine with one disk and one clock. It runs at most one process at a time.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
@@ -39,6 +39,8 @@ pub(crate) struct Machine {
     pub(crate) incarnation: AtomicU64,
     /// The incarnation of the disk that this one has replaced, or 0.
     pub(crate) previous_incarnation: AtomicU64,
+    /// Whether `disk` stands for a mount point without its volume.
+    pub(crate) lacks_volume: AtomicBool,
     /// A fault that happens when the node next begins to erase a group.
     pub(crate) before_erase: Mutex<Option<Box<dyn FnOnce() + Send>>>,
     pub(super) network: MemoryNetwork,
@@ -62,6 +64,7 @@ impl Machine {
             path,
             incarnation: AtomicU64::new(0),
             previous_incarnation: AtomicU64::new(0),
+            lacks_volume: AtomicBool::new(false),
             before_erase: Mutex::default(),
             network: world.network.clone(),
             starts: AtomicU64::new(0),

@@ -69,6 +69,11 @@ impl Platform for SimulatedPlatform {
         Box::pin(async { Ok(listener) })
     }
 
+    /// The simulator is its own operator, and wants a new cluster unless a volume is missing.
+    fn needs_init(&self) -> bool {
+        self.machine.lacks_volume.load(Ordering::Relaxed)
+    }
+
     fn on_repair(&self, error: &StartError) {
         self.observer.on_repair(error);
     }

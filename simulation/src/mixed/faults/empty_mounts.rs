@@ -22,8 +22,7 @@ pub(crate) const KIND: Kind = Kind {
 
 async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     let cluster = &scene.cluster;
-    let intact = |cluster: &Cluster| cluster.steady_voters().filter(|_| cluster.undamaged() == cluster.ids());
-    let Some((_claim, voters)) = scene.claim(intact).await else { return Ok(()) };
+    let Some((_claim, voters)) = scene.claim(Cluster::intact_voters).await else { return Ok(()) };
     let nodes = some_of(&voters, *rng.one_of(&[1, 2, 2]), &mut rng);
     scene.begin(&KIND, &nodes, "their disks are intact");
     let mut volumes = Vec::new();

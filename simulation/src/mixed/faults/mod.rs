@@ -1,7 +1,7 @@
 //! The incidents of a script: faults and tasks of the operator that take several steps. They run at the same time as
 //! each other, and as the timed faults of the plan.
 //!
-//! A new kind is one file, and an entry in [`KINDS`]. Seeds then draw it, plans can name it, `shrink` removes it, and a
+//! A new kind is one file, and an entry in [`KINDS`] or [`OF_DIARIES`]. Seeds then draw it, plans can name it, `shrink` removes it, and a
 //! sweep counts its pairs. If it destroys data, it asks [`Scene::claim`](crate::mixed::scene::Scene::claim) for the budget first. It need not check what
 //! follows, because the invariants hold in every run, and the cluster must serve in the end.
 
@@ -15,12 +15,15 @@ pub(crate) mod clock_jump;
 pub(crate) mod tight_disks;
 pub(crate) mod flood;
 pub(crate) mod poison;
+pub(crate) mod failing_caller;
+pub(crate) mod changed_build;
 pub(crate) mod damage;
 pub(crate) mod store_damage;
 pub(crate) mod short_log;
 pub(crate) mod lost_file;
 pub(crate) mod lost_disk;
 pub(crate) mod empty_mounts;
+pub(crate) mod missing_volumes;
 pub(crate) mod lost_shard;
 pub(crate) mod lost_majority;
 pub(crate) mod lost_cluster;
@@ -60,6 +63,9 @@ pub(crate) const KINDS: &[Kind] = &[
     reshape::KIND,
 ];
 
+/// These can show no mistake of a user's service, so only the diaries meet them.
+pub(crate) const OF_DIARIES: &[Kind] = &[failing_caller::KIND, changed_build::KIND, missing_volumes::KIND];
+
 /// These assert times, so only their own presets draw them.
 const DRILLS: &[Kind] = &[failover_drill::KIND, slow_drill::KIND];
 
@@ -68,8 +74,8 @@ pub(crate) const VISITOR: u64 = 140;
 
 impl Kind {
     pub(crate) fn named(name: &str) -> Result<&'static Kind, String> {
-        KINDS.iter().chain(DRILLS).find(|kind| kind.name == name).ok_or_else(|| {
-            let known: Vec<&str> = KINDS.iter().map(|kind| kind.name).collect();
+        KINDS.iter().chain(OF_DIARIES).chain(DRILLS).find(|kind| kind.name == name).ok_or_else(|| {
+            let known: Vec<&str> = KINDS.iter().chain(OF_DIARIES).map(|kind| kind.name).collect();
             format!("unknown incident {name:?}: expected one of {}", known.join(", "))
         })
     }

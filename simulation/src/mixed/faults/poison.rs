@@ -7,10 +7,11 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::try_join;
+use futures_util::future::{Either, LocalBoxFuture, select, try_join};
 use lovebird::NodeId;
 use lovebird::check::Need;
 use lovebird::services::Model;
@@ -19,6 +20,7 @@ use lovebird_core::format::versions::SURVIVAL_VERSION;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::runtime::Instant;
 use lovebird_core::ports::transport::Status;
+use lovebird_core::sometimes;
 
 use super::{Kind, VISITOR, some_of};
 use crate::lock;
@@ -87,6 +89,47 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     // A replica that could apply a skipped record must skip it, too.
     lock(&cast.poisons().active).remove(&number);
     Ok(())
+}
+
+/// Makes the command that `send` sends fail on all nodes, and acts as the operator if that is needed. Returns whether the command is
+/// skipped for certain, so that nothing can give it an effect.
+pub(super) async fn fail_everywhere(
+    scene: &Scene,
+    group: GroupId,
+    number: u64,
+    send: LocalBoxFuture<'_, Sent>,
+) -> Result<bool, Broken> {
+    let poisons = scene.cast().poisons();
+    let episode = Episode { scene, group, number };
+    let Some(leader) = until(async || episode.leader()).await? else { return Ok(false) };
+    let poison = Poison {
+        group,
+        passes_on: Vec::new(),
+        passes_once: false,
+        aborts: None,
+        passed: BTreeMap::new(),
+        index: None,
+    };
+    lock(&poisons.active).insert(number, poison);
+
+    let has_result = Cell::new(false);
+    let resolve = pin!(episode.resolve(&has_result, leader.versions.library >= SURVIVAL_VERSION));
+    let is_certain = match select(send, resolve).await {
+        // All members have promised not to apply the record. So the caller need not wait for them, and its repeat comes at once.
+        Either::Left((Sent::Skipped, _)) if !lock(&poisons.risked).contains(&number) => true,
+        Either::Left((_, resolve)) => {
+            has_result.set(true);
+            resolve.await?;
+            false
+        }
+        Either::Right((resolved, _)) => resolved.map(|()| false)?,
+    };
+    let has_record = lock(&poisons.active).remove(&number).is_some_and(|poison| poison.index.is_some());
+    if is_certain {
+        sometimes!(!has_record, "a command is refused because an equal one has just been skipped");
+        episode.record(if has_record { "skipped commands" } else { "refused repeats" });
+    }
+    Ok(is_certain)
 }
 
 impl Episode<'_> {

@@ -9,7 +9,7 @@ mod shape;
 pub(crate) use presets::{PRESETS, Preset};
 pub(crate) use shape::{Shape, exclusions_without_request};
 
-use crate::mixed::faults::{KINDS, Kind, flood};
+use crate::mixed::faults::{KINDS, Kind, OF_DIARIES, flood};
 use crate::plan::{CLASSES, Class, Fault, Feature, Groups, Incident, Plan, Rng, Script};
 
 /// One run in so many has each feature. A job makes a run ten times as dear.
@@ -85,7 +85,7 @@ pub(crate) fn draw(preset: &Preset, seed: u64) -> Plan {
     } else {
         add_incidents(&mut plan, preset.incidents, rng.between(1, 4), rng);
         let further = if preset.incidents.is_empty() { rng.between(1, 7) } else { rng.below(2) };
-        add_incidents(&mut plan, KINDS, further, rng);
+        add_incidents(&mut plan, &[KINDS, OF_DIARIES].concat(), further, rng);
         add_incidents(&mut plan, &[flood::KIND], u64::from(has_small_disks), rng);
     }
     plan

@@ -5,7 +5,7 @@ use std::fmt;
 
 use super::{FEATURES, FURTHER_FEATURES};
 use crate::check::Stats;
-use crate::mixed::faults::KINDS;
+use crate::mixed::faults::{KINDS, OF_DIARIES};
 use crate::plan::Plan;
 
 /// The timed faults that count, by their names in a run's statistics.
@@ -45,7 +45,8 @@ pub(crate) fn topics_of(plan: &Plan, stats: &Stats) -> BTreeSet<String> {
 }
 
 fn all_topics() -> BTreeSet<String> {
-    let faults = KINDS.iter().map(|kind| kind.name).chain(STEPS).chain([SHARDS, ZONES]).map(str::to_owned);
+    let incidents = KINDS.iter().chain(OF_DIARIES).map(|kind| kind.name);
+    let faults = incidents.chain(STEPS).chain([SHARDS, ZONES]).map(str::to_owned);
     FEATURES
         .iter()
         .chain(&FURTHER_FEATURES)

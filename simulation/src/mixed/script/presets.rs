@@ -55,7 +55,11 @@ pub(crate) const PRESETS: &[Preset] = &[
         incidents: OF_DATABASES,
         ..WORLD
     },
-    Preset { name: "world-poison", incidents: &[faults::poison::KIND], ..WORLD },
+    Preset {
+        name: "world-poison",
+        incidents: &[faults::poison::KIND, Kind { weight: 1, ..faults::failing_caller::KIND }],
+        ..WORLD
+    },
     Preset { name: "world-jobs", features: &[Feature::Jobs], ..WORLD },
     Preset {
         name: "world-archives",
