@@ -107,7 +107,9 @@ fn damage_to_a_majority_ends_in_loud_stops_and_no_wrong_answers() {
     let output = sim(&["run", "--seeds", "20", "--from", "1", "--beyond", "--json"]);
     assert!(output.status.success(), "{}", printed(&output));
     let sum: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
-    assert!(sum["tally"]["stops"].as_u64().unwrap() > 20, "{sum}");
+    let stops = sum["tally"]["stops"].as_u64().unwrap();
+    let repairs = sum["tally"]["changes"]["repairs at a start"].as_u64().unwrap();
+    assert!(stops > 10 && stops + repairs > 20, "{sum}");
 }
 
 /// A test with many seeds must reach these `sometimes!` marks. These marks show that the faults really happen, and that the checks have

@@ -24,7 +24,7 @@ impl Cluster {
         };
         machine.disk.wipe();
         machine.lacks_volume.store(true, Ordering::Relaxed);
-        // A node does not trust its unsynced files on a volume that was mounted again.
+        // On a volume that was mounted again, a node may lack its proof for a skip.
         machine.has_lost_writes.store(true, Ordering::Relaxed);
         self.restart(id);
         volume
