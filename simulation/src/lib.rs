@@ -226,7 +226,7 @@
 //!   forged votes affect only group 0, and only there is the vote on disk compared with the reported term. Log time is checked only in
 //!   groups that are on all nodes.
 //! - **Two processes** of one node never run at the same time.
-//! - **Panics in `apply`** are not simulated. Such a panic stops every replica, which is the intended behaviour.
+//! - **Panics in `apply`** are injected only by the incidents of the mixed world. Any other panic is a violation.
 //!
 //! The simulator does not test gRPC, HTTP/2 or the operating system's files. Other tests check these parts with real processes. The
 //! simulator cannot prove that the library is correct. It only tries many seeds.
