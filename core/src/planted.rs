@@ -147,6 +147,12 @@ bugs! {
     DropSessionsAtRestore = "drop-sessions-at-restore",
     /// Sessions expire by the clock of each replica instead of log time (breaks promises 6 and 8).
     ExpireByLocalClock = "expire-by-local-clock",
+    /// Keys age by the jumps of log time, too. After a jump of the wall clocks, a retry runs again (breaks promise 8).
+    AgeByJumps = "age-by-jumps",
+    /// The range of the keys that have left early does not grow with later ones. Their retries run again (breaks promise 8).
+    EvictBeyondRange = "evict-beyond-range",
+    /// Snapshots lack the range of the keys that have left early. After a restart, their retries run again (breaks promise 8).
+    SnapshotWithoutEviction = "snapshot-without-eviction",
     /// Replicas apply an entry if its term is right, even if its token or position is wrong. After a failed proposal, a leader continues
     /// with the same token (breaks promise 12).
     CountByTerm = "count-by-term",

@@ -80,13 +80,12 @@ fn run<S: http::Calculator>(
     command_line: CommandLine,
     webhook: Option<Webhook>,
 ) -> ExitCode {
-    let no_effect = || Command { name: "_".to_owned(), operator: Operator::Multiply, operand: 1 };
     let mut server = Server::new(service)
         .groups(GROUPS, 0)
         .routes(http::routes())
         .fast_failover()
         .suggestions(SUGGESTIONS)
-        .stored_as("arithmetic", no_effect);
+        .stored_as("arithmetic");
     if let Some(webhook) = webhook {
         server = server.feed(log::feed::<S>(webhook, command_line.groups().map_or(feeds::FIRST, |_| GROUPS)));
     }

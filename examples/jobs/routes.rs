@@ -18,7 +18,5 @@ async fn count(State(app): State<App<Tasks>>, call: Call) -> Result<String, Fail
 fn main() -> std::process::ExitCode {
     let (command_line, flags) = CommandLine::parse::<Flags>("tasks");
     let routes = Router::new().route("/hello", get(flags.greeting)).route("/count", get(count));
-    let day = std::time::Duration::from_hours(24);
-    let server = Server::new(Tasks::default).recommended().idempotency_keys(100, day);
-    server.routes(routes).run(command_line)
+    Server::new(Tasks::default).routes(routes).run(command_line)
 }

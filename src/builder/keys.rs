@@ -1,10 +1,11 @@
-//! Sizes the budgets for plain idempotency keys.
+//! The settings for idempotency keys, and the tasks that bring them to the groups.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lovebird_core::error::StartError;
 use lovebird_core::format::identity::GroupId;
+use lovebird_core::format::versions::BOUNDS_VERSION;
 use lovebird_core::node::access::NodeAccess;
 use lovebird_core::ports::runtime;
 use lovebird_core::session::{EXPIRY_MS_MAX, KeyBudgets};
@@ -22,15 +23,19 @@ pub(super) struct Keys {
 }
 
 impl<S> NodeBuilder<S> {
-    /// Makes room for `per_second` new [plain keys](crate::OnceKey::plain) a second, and lets those of this node's clients expire
-    /// after `expiry`. Without this call, a group has room for 12 keys a second that last a day. Give all nodes the same values.
+    /// Sets the memory for the [idempotency keys](crate::OnceKey) of all groups on this node, with their replies. The default is an eighth
+    /// of the machine's memory, or of the limit of the process's container. A group goes by its fullest member.
+    pub fn key_memory(mut self, bytes: u64) -> Self {
+        self.settings.config.key_memory_bytes = Some(bytes);
+        self
+    }
+
+    /// Lets the [plain keys](crate::OnceKey::plain) of this node's clients expire after `expiry`, and makes each of your groups take
+    /// `per_second` new ones a second even when the [memory for keys](Self::key_memory) is full. Most programs need neither. Give all
+    /// nodes the same values.
     ///
-    /// **A key takes up to 100 bytes of memory on each replica**, if its reply is short. So 100 keys a second take 36 MB with an
-    /// expiry of an hour, and 864 MB with one of a day. The [budget](KeyBudgets::for_rate) allows half as much again, and the node
-    /// logs [its size](KeyBudgets::key_memory_bytes) at the start. Each of your groups gets the whole budget, but takes memory only
-    /// for the keys that it has.
-    ///
-    /// The leaders [raise the budgets](crate::Operator::raise_key_budgets) in the background. **A budget never falls.** This call
+    /// The [budget](KeyBudgets::for_rate) allows half as much again, and the node logs [its size](KeyBudgets::key_memory_bytes) at the
+    /// start. The leaders [raise the budgets](crate::Operator::raise_key_budgets) in the background. **A budget never falls.** This call
     /// replaces the expiry in [`NodeBuilder::client_options`], which also applies to the names of numbered keys. Clients in other processes
     /// choose their own expiry.
     pub fn idempotency_keys(mut self, per_second: u64, expiry: Duration) -> Self {
@@ -80,6 +85,25 @@ impl Keys {
             }
             runtime::sleep(POLL_INTERVAL).await;
         }
+    }
+}
+
+/// Deletes the groups in which a server of release 0.2.4 has kept the keys of its shards, as soon as no node can go back to that release.
+pub(super) async fn delete_key_groups(node: AnyNode, names: Vec<String>) {
+    let access = node.access();
+    loop {
+        let directory = access.directory();
+        let live = directory.iter().flat_map(|directory| directory.live_names()).map(|(name, _)| name.to_string());
+        let outdated: Vec<String> = live.filter(|name| names.contains(name)).collect();
+        for name in outdated {
+            if access.leading_term().is_some()
+                && node.status().versions.library >= BOUNDS_VERSION
+                && let Err(error) = node.operator().delete_groups(&name).await
+            {
+                tracing::debug!(name, %error, "cannot delete a group of idempotency keys yet");
+            }
+        }
+        runtime::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -348,7 +348,7 @@ impl<S: Service> NodeBuilder<S> {
     }
 
     /// Lets log time follow the wall clocks after a jump forward of at most `limit`, if most voters' clocks agree. Give all nodes the
-    /// same limit. This is off by default, because one bad time server would then fire timers and expire keys. `lovebird correct-time`
+    /// same limit. This is off by default, because one bad time server would then fire timers. `lovebird correct-time`
     /// makes any other jump forward.
     pub fn follow_clock_jumps(mut self, limit: Duration) -> Self {
         self.settings.config.clock_jump_max = limit;

@@ -28,8 +28,9 @@ impl<S> NodeBuilder<S> {
         self
     }
 
-    /// Lets the node hold a group for idempotency keys, in a cluster that has it already.
-    pub(crate) fn spare_keys(mut self, name: String) -> Self {
+    /// Lets the node hold the group in which a server of release 0.2.4 has kept the idempotency keys of these shards, until it is deleted.
+    pub(crate) fn spare_keys(mut self, shards: &str) -> Self {
+        let name = format!("{shards}.keys");
         if self.settings.program.spare.iter().all(|spare| spare.name != name) {
             self.settings.program.spare.push(GroupDefinition::new(name, 1, |_| NoService::default()));
         }

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use super::groups::GroupSettings;
 use super::history::build_of_executable;
 use super::joining::Joining;
-use super::keys::Keys;
+use super::keys::{Keys, delete_key_groups};
 use super::platform::{Access, RealPlatform};
 use super::port::Port;
 use crate::host::{AnyNode, Config, Host, Program};
@@ -125,8 +125,13 @@ impl Settings {
             ));
         }
         program.groups = groups.definitions(config.rebalances)?;
+        let mut key_groups: Vec<String> = program.spare.iter().map(|spare| spare.name.clone()).collect();
+        key_groups.retain(|name| program.groups.iter().all(|own| own.name != *name));
         let platform = Arc::new(RealPlatform { config: config.clone(), access, port, wanted });
         let node = joining.start(Host { config, program, platform }).await?;
+        if !key_groups.is_empty() {
+            node.attach(runtime::spawn(delete_key_groups(node.clone(), key_groups)));
+        }
         if let Some(keys) = keys {
             node.attach(runtime::spawn(keys.raise_budgets(node.clone())));
         }

@@ -28,11 +28,20 @@ pub struct Failure {
     rejection: Option<Box<Rejected>>,
     #[serde(skip)]
     pub(crate) skipped: Option<Skipped>,
+    /// Whether a leader has looked for the request's key, so that the failure also speaks for earlier attempts.
+    #[serde(skip)]
+    covers_all_attempts: bool,
 }
 
 /// Marks a response that reports a skipped command. The built-in server slows a connection that keeps getting such responses.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Skipped;
+
+/// Marks a response which says that its request has had no effect, but knows only of this attempt. A request with a key may have
+/// had earlier ones.
+#[derive(Clone, Debug)]
+#[cfg_attr(not(feature = "serve"), allow(dead_code, reason = "only the built-in server reads keys"))]
+pub(crate) struct OfOneAttempt(pub(crate) Failure);
 
 /// Marks a response as a refusal of its caller, which the node counts and logs.
 #[derive(Clone, Debug)]
@@ -45,7 +54,7 @@ pub(crate) struct Rejected {
 impl Failure {
     /// Creates a failure.
     pub fn new(status: StatusCode, error: impl Display) -> Self {
-        Failure { status, body: json!({ "error": error.to_string() }), rejection: None, skipped: None }
+        Failure { status, body: json!({ "error": error.to_string() }), rejection: None, skipped: None, covers_all_attempts: false }
     }
 
     /// A failure with the status 400.
@@ -99,6 +108,11 @@ impl Failure {
         self.with("error", error).with("item", place)
     }
 
+    /// Says whether the failure also holds for all earlier attempts with the request's key.
+    pub(crate) fn of_all_attempts(self, covers_all_attempts: bool) -> Self {
+        Failure { covers_all_attempts, ..self }
+    }
+
     /// The request may have had an effect, through another of its items, or through an earlier attempt with the same key.
     pub(crate) fn after_some_effect(mut self) -> Self {
         if self.status == StatusCode::SERVICE_UNAVAILABLE {
@@ -110,8 +124,10 @@ impl Failure {
 
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
+        let denies_effect = self.status == StatusCode::SERVICE_UNAVAILABLE || self.body["outcome"] == "not-committed";
+        let of_one_attempt = (denies_effect && !self.covers_all_attempts).then(|| Extension(OfOneAttempt(self.clone())));
         let rejected = self.rejection.map(|rejected| Extension(*rejected));
-        (self.status, rejected, self.skipped.map(Extension), Json(self.body)).into_response()
+        (self.status, rejected, self.skipped.map(Extension), of_one_attempt, Json(self.body)).into_response()
     }
 }
 
@@ -125,10 +141,8 @@ impl From<ProposeError> for Failure {
             ProposeError::NotCommitted { .. } => failure.with("outcome", "not-committed"),
             ProposeError::Unknown { .. } => failure.with("outcome", "unknown"),
             ProposeError::Expired { .. } => failure.with("outcome", "expired"),
-            ProposeError::KeyTooOld => failure
-                .with("error", format!("{error}. If NAME/NUMBER is meant as a plain key, quote it"))
-                .with("index", ())
-                .with("outcome", "settled"),
+            ProposeError::KeyTooOld => failure.with("index", ()).with("outcome", "settled"),
+            ProposeError::KeyReused => failure.with("outcome", "settled"),
             ProposeError::ReplyGone { index } => failure.with("index", index).with("outcome", "settled"),
             ProposeError::Codec { index, .. } => failure.with("index", index),
             _ => failure.with("outcome", "unknown"),

@@ -60,8 +60,6 @@ pub struct Reshape {
     /// The error says why no node could start with this program.
     program: Result<Program, String>,
     first_into: Option<String>,
-    /// A spare group of the program that the new cluster gets if the first state machine moves.
-    keys_group: Option<String>,
     /// Why the first state machine cannot move into groups.
     first_must_stay: Option<&'static str>,
     skips_kafka_messages: bool,
@@ -86,7 +84,6 @@ impl Reshape {
             config,
             program,
             first_into: None,
-            keys_group: None,
             first_must_stay: None,
             skips_kafka_messages: false,
             disk,
@@ -108,11 +105,6 @@ impl Reshape {
     /// refuses all calls, so that no old client writes to it. This has no effect if the old cluster has that name already.
     pub fn first_into(self, name: impl Into<String>) -> Reshape {
         Reshape { first_into: Some(name.into()), ..self }
-    }
-
-    #[cfg(all(feature = "serve", not(madsim)))]
-    pub(crate) fn with_keys_group(self, keys_group: Option<String>) -> Reshape {
-        Reshape { keys_group, ..self }
     }
 
     #[cfg(all(feature = "serve", not(madsim)))]

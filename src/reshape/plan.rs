@@ -24,7 +24,6 @@ const LIBRARY_PREFIX: &str = "lovebird.";
 pub(super) struct Wish {
     pub(super) program: Program,
     pub(super) first_into: Option<String>,
-    pub(super) keys_group: Option<String>,
     /// Why the first state machine cannot move into groups.
     pub(super) first_must_stay: Option<&'static str>,
 }
@@ -168,20 +167,6 @@ impl Draft<'_> {
         let one = Move { old: FIRST.to_owned(), new: text.clone(), old_count: 1, count: definition.count };
         self.add_children(one, 0, &definition).map_err(|reason| format!("{text}: {reason}"))?;
         self.children.push(first(Share::Vacated));
-
-        if let Some(keys) = self.wish.keys_group.as_deref().and_then(|name| self.definition(name)) {
-            reshape::add_name(&mut self.new, &keys)?;
-            let (label, group) = (format!("{}/0", keys.name), self.new.names[&keys.name].first);
-            let make = Arc::new(move || keys.make(&Group::new(&keys.name, 0, 1)));
-            self.children.push(Child {
-                label,
-                group,
-                parent: 0,
-                share: Share::Nothing,
-                make,
-                is_first: true,
-            });
-        }
         Ok(())
     }
 

@@ -38,7 +38,6 @@ impl Reshape {
         Ok(Wish {
             program: self.program.clone()?,
             first_into: self.first_into.clone(),
-            keys_group: self.keys_group.clone(),
             first_must_stay: self.first_must_stay,
         })
     }

@@ -11,11 +11,10 @@ use tokio::sync::Semaphore;
 
 use super::call::AnyKey;
 use super::{Call, Failure};
-use crate::clients::Cause;
 use crate::embed::Probes;
 use crate::services::NoService;
 use crate::shards::{LazyGroups, group_of};
-use crate::{Answered, Client, Committed, Keyed, Node, NodeId, OnceKey, ProposeError, Service};
+use crate::{Answered, Client, Committed, Keyed, Node, NodeId, ProposeError, Service};
 
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -25,14 +24,11 @@ pub(super) struct Routing<S: Service> {
     /// 0 if the first state machine holds everything.
     pub(super) count: u32,
     pub(super) is_keyed: bool,
-    /// Whether one group sees the plain keys of all the others.
-    pub(super) has_key_group: bool,
     pub(super) command_key: fn(&S::Proposal) -> Option<&[u8]>,
     /// Fails unless the command belongs to one of that many groups.
     pub(super) check_command: fn(&S::Proposal, u32) -> Result<(), ProposeError>,
     /// Also gets the number of groups.
     pub(super) query_key: fn(&S::Query, u32) -> Option<&[u8]>,
-    pub(super) no_effect: Option<fn() -> S::Proposal>,
 }
 
 impl<S: Service> Default for Routing<S> {
@@ -41,11 +37,9 @@ impl<S: Service> Default for Routing<S> {
             name: String::new(),
             count: 0,
             is_keyed: false,
-            has_key_group: true,
             command_key: |_| None,
             check_command: |_, _| Ok(()),
             query_key: |_, _| None,
-            no_effect: None,
         }
     }
 }
@@ -77,15 +71,6 @@ impl<S: Service> Routing<S> {
     pub(super) fn groups(&self) -> Option<&str> {
         (self.count > 0).then_some(&self.name)
     }
-
-    pub(super) fn name_of_keys(&self) -> String {
-        name_of_keys(&self.name)
-    }
-}
-
-/// The name of the group that sees the plain keys of all groups of a name.
-pub(super) fn name_of_keys(name: &str) -> String {
-    format!("{name}.keys")
 }
 
 /// What the routes of all services of a node share.
@@ -109,7 +94,6 @@ struct Shared<S: Service> {
     node: Node<S>,
     routing: Routing<S>,
     groups: LazyGroups<S>,
-    keys: LazyGroups<NoService>,
     probes: Probes,
     streams: Arc<Semaphore>,
 }
@@ -123,8 +107,8 @@ impl<S: Service> Clone for App<S> {
 impl<S: Service> App<S> {
     pub(super) fn new(Common { node, probes, streams }: Common, routing: Routing<S>) -> Self {
         let node = node.retyped::<S>();
-        let (groups, keys) = (node.lazy_groups(&routing.name), node.lazy_groups(&routing.name_of_keys()));
-        App(Arc::new(Shared { node, routing, groups, keys, probes, streams }))
+        let groups = node.lazy_groups(&routing.name);
+        App(Arc::new(Shared { node, routing, groups, probes, streams }))
     }
 
     /// Reserves a connection for a response that may never end. Keep the result until the response is dropped.
@@ -178,16 +162,19 @@ impl<S: Service> App<S> {
     ) -> Result<(Option<u32>, Committed<S::Reply>), Failure> {
         call.check_for_command()?;
         let group = self.group_of_command(call, &proposal)?;
-        let client = self.client_for_command(call, group).await?;
+        let client = self.client_of(call, group).await?;
         let outcome = match call.key() {
             None => client.propose(proposal).await,
-            Some(AnyKey::Numbered(key)) => client.propose_as(&key, proposal).await,
-            Some(AnyKey::Plain(key)) => match self.claim(call, &key).await {
-                Ok(()) => client.with_timeout(call.time_left()).propose_once(&key, proposal).await,
-                Err(error) => Err(error),
-            },
+            Some(AnyKey::Numbered(key, request)) => client.propose_as_for_request(&key, &request, proposal).await,
+            Some(AnyKey::Plain(key)) => client.propose_once(&key, proposal).await,
         };
-        Ok((group, outcome.map_err(|error| Failure::from(error).in_group(group))?))
+        let failure = |error| {
+            let hint = (error == ProposeError::KeyTooOld && matches!(call.key, Some((_, Some(_)))))
+                .then(|| format!("{error}. If NAME/NUMBER is meant as a plain key, quote it"));
+            let failure = Failure::from(error).in_group(group).of_all_attempts(call.is_first_step());
+            hint.into_iter().fold(failure, |failure, hint| failure.with("error", hint))
+        };
+        Ok((group, outcome.map_err(failure)?))
     }
 
     pub(super) fn group_of_command(
@@ -197,49 +184,6 @@ impl<S: Service> App<S> {
     ) -> Result<Option<u32>, Failure> {
         (self.routing().check_command)(proposal, self.routing().count.max(1))?;
         self.choose(call, (self.routing().command_key)(proposal))
-    }
-
-    pub(super) async fn client_for_command(
-        &self,
-        call: &Call,
-        group: Option<u32>,
-    ) -> Result<Client<S>, Failure> {
-        let client = self.client_of(call, group).await;
-        client.map_err(|failure| call.of_any_attempt(failure))
-    }
-
-    /// Stores a key in the one group that sees all of them. Exactly-once does not depend on this. So it fails only if
-    /// the key belongs to another request.
-    pub(super) async fn claim(&self, call: &Call, key: &OnceKey) -> Result<(), ProposeError> {
-        match self.error_of_claim(call, key).await {
-            Some(error @ ProposeError::NotCommitted { cause: Cause::KeyReused, .. }) => return Err(error),
-            Some(error) => {
-                lovebird_core::throttled!(warn, %error, "each group checks only its own keys for other bodies");
-            }
-            None => {}
-        }
-        Ok(())
-    }
-
-    async fn error_of_claim(&self, call: &Call, key: &OnceKey) -> Option<ProposeError> {
-        let timeout = call.time_left() / 2;
-        match self.routing().no_effect {
-            _ if self.routing().count < 2 || !self.routing().has_key_group => None,
-            Some(command) if !self.node().access().is_vacated() => {
-                self.node().client().with_timeout(timeout).propose_once(key, command()).await.err()
-            }
-            _ => self
-                .0
-                .keys
-                .with_timeout(timeout)
-                .connected()
-                .await
-                .ok()?
-                .group(0)
-                .propose_once(key, ())
-                .await
-                .err(),
-        }
     }
 
     /// Asks a query with the call's freshness. A query that has a shard key goes to the shard of that key, whereas `POST /queries` lets

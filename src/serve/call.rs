@@ -21,6 +21,8 @@ use super::{Failure, json, parameters};
 use crate::clients::{Key, NAME_BYTES_MAX};
 use crate::{OnceKey, Read};
 
+pub(super) const IDEMPOTENCY_KEY: &str = "idempotency-key";
+
 pub(super) const TIMEOUT_MS_DEFAULT: u64 = 5000;
 pub(super) const TIMEOUT_MS_MAX: u64 = crate::limits::TIMEOUT_MAX.as_millis() as u64;
 
@@ -52,7 +54,7 @@ pub struct Call {
     timeout: Duration,
     deadline: Instant,
     read: Read,
-    pub(super) key: Option<(String, Option<u64>)>,
+    pub(super) key: Option<(String, Option<Numbered>)>,
     /// Set if each caller has keys of its own.
     scope: Option<KeyScope>,
     /// The method and path, which count as a part of the key's request.
@@ -67,8 +69,17 @@ pub struct Call {
     has_condition: bool,
 }
 
+/// The part after the slash in `NAME/NUMBER`.
+#[derive(Clone, Debug)]
+pub(super) struct Numbered {
+    number: u64,
+    /// `job/01` and `job/1` are one key, but their caller means two. So the spelling counts as a part of the request.
+    spelling: String,
+}
+
 pub(super) enum AnyKey {
-    Numbered(Key),
+    /// A key, and the request to which it is bound.
+    Numbered(Key, Vec<u8>),
     Plain(OnceKey),
 }
 
@@ -157,31 +168,29 @@ impl Call {
         call.step(number)
     }
 
-    /// Turns the failure of an attempt that had no effect into that of the request. Under a key, an earlier attempt may have had one.
-    pub(super) fn of_any_attempt(&self, failure: Failure) -> Failure {
-        if self.key.is_some() { failure.after_some_effect() } else { failure }
+    /// Whether the call stands for its whole request, and not for a further [step](Call::step).
+    pub(super) fn is_first_step(&self) -> bool {
+        self.key.as_ref().is_none_or(|(text, _)| !text.contains('\n'))
     }
 
     pub(super) fn key(&self) -> Option<AnyKey> {
-        let plain = |text| OnceKey::plain(text).within(self.scope);
-        Some(match self.key.clone()? {
-            (name, Some(number)) => AnyKey::Numbered(Key {
-                name: self.scope.map(|scope| scope.name(&name)).unwrap_or(name),
-                number,
-            }),
-            (text, None) => {
-                // A client may write the same JSON with other spaces, or its fields in another order.
-                let sorted = serde_json::from_slice(json::without_mark(&self.body)).map(|mut json: Value| {
-                    json.sort_all_objects();
-                    json.to_string().into_bytes()
-                });
-                let without = [self.target.as_bytes(), sorted.as_deref().unwrap_or(&self.body)].concat();
-                // The two forms differ even if there are no parameters, so one never passes for the other.
-                let parameters = serde_json::json!(self.parameters).to_string();
-                let with = [parameters.as_bytes(), &without].concat();
-                // A group may have stored the key in the shorter form, before version 6 of the library's rules.
-                AnyKey::Plain(plain(text).for_request(with).or_request(without))
+        let (text, number) = self.key.as_ref()?;
+        // A client may write the same JSON with other spaces, or its fields in another order.
+        let sorted = serde_json::from_slice(json::without_mark(&self.body)).map(|mut json: Value| {
+            json.sort_all_objects();
+            json.to_string().into_bytes()
+        });
+        let without = [self.target.as_bytes(), sorted.as_deref().unwrap_or(&self.body)].concat();
+        // The two forms differ even if there are no parameters, so one never passes for the other.
+        let parameters = serde_json::json!(self.parameters).to_string();
+        let with = [parameters.as_bytes(), &without].concat();
+        Some(match number {
+            Some(Numbered { number, spelling }) => {
+                let name = self.scope.map_or_else(|| text.clone(), |scope| scope.name(text));
+                AnyKey::Numbered(Key { name, number: *number }, [spelling.as_bytes(), &with].concat())
             }
+            // A group may have stored the key in the shorter form, before version 6 of the library's rules.
+            None => AnyKey::Plain(OnceKey::plain(text).within(self.scope).for_request(with).or_request(without)),
         })
     }
 
@@ -199,12 +208,12 @@ impl Call {
         if self.has_condition { Err(Failure::invalid(text)) } else { Ok(()) }
     }
 
-    /// The key of a batch whose items have this `digest`: as each shard stores it, and as the group of all keys does.
-    pub(super) fn keys_of_batch(
+    /// The key of a batch whose items have this `digest`.
+    pub(super) fn key_of_batch(
         &self,
         digest: impl FnOnce() -> u64,
         keeps_replies: bool,
-    ) -> Result<Option<(BatchKey, OnceKey)>, Failure> {
+    ) -> Result<Option<BatchKey>, Failure> {
         let Some((text, number)) = &self.key else { return Ok(None) };
         if number.is_some() {
             let text = "invalid Idempotency-Key: a batch takes only a plain key, so put NAME/NUMBER in double quotes";
@@ -213,8 +222,7 @@ impl Call {
         let others = self.parameters.iter().filter(|(name, _)| !KEEP_REPLIES.contains(&name.as_str()));
         let others = serde_json::json!(Vec::from_iter(others));
         let request = format!("{others}{keeps_replies}{}{}", self.target, digest());
-        let of_shards = BatchKey::new(text, self.scope, request.as_bytes(), keeps_replies);
-        Ok(Some((of_shards, OnceKey::plain(text).within(self.scope).for_request(request))))
+        Ok(Some(BatchKey::new(text, self.scope, request.as_bytes(), keeps_replies)))
     }
 
     fn of(request: Request) -> BoxFuture<'static, Result<Call, Failure>> {
@@ -318,10 +326,10 @@ async fn body(request: Request) -> Result<Vec<u8>, Failure> {
 }
 
 /// Reads a plain key, or a name and its number. The error says what was expected.
-fn key(headers: &HeaderMap) -> Result<Option<(String, Option<u64>)>, String> {
-    let Some(value) = headers.get("idempotency-key") else { return Ok(None) };
+fn key(headers: &HeaderMap) -> Result<Option<(String, Option<Numbered>)>, String> {
+    let Some(value) = headers.get(IDEMPOTENCY_KEY) else { return Ok(None) };
     let any = || "one key in ASCII, such as a UUID, or NAME/NUMBER, such as alice/17".to_owned();
-    let is_single = headers.get_all("idempotency-key").iter().all(|other| other == value);
+    let is_single = headers.get_all(IDEMPOTENCY_KEY).iter().all(|other| other == value);
     let text =
         value.to_str().ok().filter(|text| is_single && !text.trim_matches('"').is_empty()).ok_or_else(any)?;
     if text.starts_with('"') {
@@ -329,11 +337,13 @@ fn key(headers: &HeaderMap) -> Result<Option<(String, Option<u64>)>, String> {
         return serde_json::from_str(text).map(|text| Some((text, None))).map_err(|_| any());
     }
     let is_number = |text: &str| text.parse::<i128>().is_ok();
-    let Some((name, number)) = text.rsplit_once('/').filter(|(_, number)| is_number(number)) else {
+    let Some((name, spelling)) = text.rsplit_once('/').filter(|(_, number)| is_number(number)) else {
         return Ok(Some((text.to_owned(), None)));
     };
-    match (name.len(), number.parse()) {
-        (1..=NAME_BYTES_MAX, Ok(number @ 1..=SEQUENCE_MAX)) => Ok(Some((name.to_owned(), Some(number)))),
+    match (name.len(), spelling.parse()) {
+        (1..=NAME_BYTES_MAX, Ok(number @ 1..=SEQUENCE_MAX)) => {
+            Ok(Some((name.to_owned(), Some(Numbered { number, spelling: spelling.to_owned() }))))
+        }
         _ => Err(format!(
             "a NAME of 1 to {NAME_BYTES_MAX} bytes and a NUMBER from 1 to {SEQUENCE_MAX}, or quotes around a plain key"
         )),

@@ -55,16 +55,11 @@ fn has_skip(response: &Response) -> bool {
 pub(super) enum Intent {
     Read,
     Write,
-    KeyedWrite,
 }
 
 impl Intent {
     pub(super) fn of(request: &Request) -> Intent {
-        match (request.method().is_safe(), request.headers().contains_key("idempotency-key")) {
-            (true, _) => Intent::Read,
-            (false, false) => Intent::Write,
-            (false, true) => Intent::KeyedWrite,
-        }
+        if request.method().is_safe() { Intent::Read } else { Intent::Write }
     }
 }
 
@@ -94,7 +89,7 @@ impl Turns {
                 pause_ends
             };
             let Ok(taken) = runtime::timeout(TURN_TIMEOUT, waiting).await else {
-                return refusal(intent).into_response();
+                return refusal().into_response();
             };
             turn = Some((taken, Instant::now()));
         }
@@ -108,10 +103,9 @@ impl Turns {
     }
 }
 
-fn refusal(intent: Intent) -> Failure {
+fn refusal() -> Failure {
     let text = "commands of this connection keep failing and being skipped, so the node takes its requests slowly: try again later";
-    let failure = Failure::new(StatusCode::SERVICE_UNAVAILABLE, text).with("outcome", "not-committed");
-    if intent == Intent::KeyedWrite { failure.after_some_effect() } else { failure }
+    Failure::new(StatusCode::SERVICE_UNAVAILABLE, text).with("outcome", "not-committed")
 }
 
 #[cfg(all(test, not(madsim)))]
@@ -172,11 +166,6 @@ mod tests {
         assert_eq!(status(&other, Intent::Write).await, 200);
         assert_eq!(status(&failing, Intent::Read).await, 200);
         assert_eq!(status(&failing, Intent::Write).await, 503);
-        assert_eq!(
-            status(&failing, Intent::KeyedWrite).await,
-            504,
-            "an earlier attempt may have had an effect"
-        );
         drop(held);
         for is_slowed in [true, false] {
             assert_eq!(status(&failing, Intent::Write).await, 200);

@@ -136,6 +136,10 @@ pub(super) struct NodeFlags {
     /// when their NAME has been unused for this long.
     #[arg(long, value_name = "MS", default_value_t = millis(Config::default().client.key_expiry))]
     key_expiry_ms: u64,
+    /// Memory for the idempotency keys of all shards on this node, in MiB. The default is an eighth of the memory of the machine or
+    /// container.
+    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1..))]
+    key_memory_mib: Option<u32>,
     /// Delete the node's existing data before starting. The node refuses to delete a directory that is not a
     /// Lovebird data directory.
     #[arg(long)]
@@ -291,6 +295,9 @@ impl NodeFlags {
         }
         if let Some(bytes) = self.keep_bytes {
             builder = builder.keep_bytes(bytes);
+        }
+        if let Some(mib) = self.key_memory_mib {
+            builder = builder.key_memory(u64::from(mib) << 20);
         }
         if let Some(bytes) = self.log_budget {
             builder = builder.log_budget(bytes);

@@ -174,18 +174,12 @@ impl<S: Service> Server<S> {
     }
 
     /// Splits the service into `count` [groups](crate::guide::groups), or as many as `--groups` says. With 0, only that flag splits it.
-    ///
-    /// The cluster also gets the group `NAME.keys`. It notices if two commands for different groups have the same plain `Idempotency-Key`.
-    /// That costs such a command a second write. While that group is full or does not answer, each group notices only its own keys.
     pub fn groups(mut self, name: impl Into<String>, count: u32) -> Self
     where
         S::Proposal: Keyed,
         S::Query: Keyed,
     {
-        self.routing = Routing {
-            no_effect: self.routing.no_effect,
-            ..Routing::keyed(name.into(), count).with_keyed_queries()
-        };
+        self.routing = Routing::keyed(name.into(), count).with_keyed_queries();
         self
     }
 
@@ -201,7 +195,7 @@ impl<S: Service> Server<S> {
         self.other_names.extend((count > 0).then(|| name.clone()));
         self.debugger = self.debugger.map(|debugger| debugger.groups(&name, make.clone()));
         // The name may once have been that of this server's own service.
-        self.node(move |builder| builder.spare_keys(app::name_of_keys(&name)).groups(name, count, make))
+        self.node(move |builder| builder.spare_keys(&name).groups(name, count, make))
     }
 
     /// Adds a [topic](NodeBuilder::topic). With `--kafka`, Kafka's clients can read it.
@@ -274,8 +268,7 @@ impl<S: Service> Server<S> {
         self.node(NodeBuilder::risk_misreading_data)
     }
 
-    /// Makes room for this rate of requests with a plain `Idempotency-Key`. [`NodeBuilder::idempotency_keys`] states the memory.
-    /// The flag `--key-expiry-ms` overrides the expiry, but does not change the budget.
+    /// See [`NodeBuilder::idempotency_keys`]. The flag `--key-expiry-ms` overrides the expiry, but does not change the budget.
     pub fn idempotency_keys(self, per_second: u64, expiry: std::time::Duration) -> Self {
         self.node(move |builder| builder.idempotency_keys(per_second, expiry))
     }
@@ -350,11 +343,9 @@ impl<S: Service> Server<S> {
         Server { suggestions, ..self }
     }
 
-    /// For the data of the arithmetic example. Its Kafka consumers have their offsets under `kafka_name`. And it has no `NAME.keys`: its
-    /// first state machine stores the keys of all shards, each with the command that `no_effect` makes.
+    /// For the data of the arithmetic example. Its Kafka consumers have their offsets under `kafka_name`.
     #[doc(hidden)]
-    pub fn stored_as(mut self, kafka_name: &'static str, no_effect: fn() -> S::Proposal) -> Self {
-        self.routing.no_effect = Some(no_effect);
+    pub fn stored_as(self, kafka_name: &'static str) -> Self {
         Server { kafka_name: Some(kafka_name), ..self }
     }
 

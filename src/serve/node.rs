@@ -21,7 +21,6 @@ use super::signals::{reload_on_hangup, shutdown_signal, survive_other_signals};
 use super::{App, Outcome, Server, batch, removal, routes};
 use crate::embed::{Metrics, Probes, RunError};
 use crate::feeds::FIRST;
-use crate::services::NoService;
 use crate::{NodeBuilder, Service, Tls};
 
 impl<S: Service> Server<S> {
@@ -30,11 +29,7 @@ impl<S: Service> Server<S> {
         let (make, for_groups) = (self.make.clone(), self.make.clone());
         let mut builder = NodeBuilder::new(move || make()).kafka_offsets(false);
         if let Some(name) = self.routing.groups() {
-            builder = builder.groups(name, self.routing.count, move |_| for_groups());
-            builder = match self.routing.no_effect {
-                None => builder.groups(self.routing.name_of_keys(), 1, |_| NoService::default()),
-                Some(_) => builder.spare_keys(self.routing.name_of_keys()),
-            };
+            builder = builder.groups(name, self.routing.count, move |_| for_groups()).spare_keys(name);
         }
         builder
     }

@@ -98,10 +98,7 @@ impl<S: Service> Server<S> {
         let reshape =
             self.finish(builder).reshape().kafka(self.kafka_port()).unless((!has_keys).then_some(NO_KEYS));
         match self.routing.groups() {
-            // Such a program keeps its keys in the first state machine, which will refuse them.
-            Some(name) => reshape
-                .first_into(name)
-                .with_keys_group(self.routing.no_effect.map(|_| self.routing.name_of_keys())),
+            Some(name) => reshape.first_into(name),
             None => reshape,
         }
     }

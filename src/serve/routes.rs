@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{ConnectInfo, DefaultBodyLimit, Request, State};
-use axum::http::header::{CONNECTION, CONTENT_TYPE, RETRY_AFTER};
+use axum::http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, post};
 
 use super::access::Access;
-use super::call::BodyLimit;
+use super::call::{BodyLimit, IDEMPOTENCY_KEY};
 use super::failing_connections::{Intent, Turns};
 use super::listener::Visitor;
 use super::{App, Call, Failure, json};
 use crate::Service;
-use crate::embed::failure::Rejected;
+use crate::embed::failure::{OfOneAttempt, Rejected};
 
 pub(super) fn all<S: Service>(own: Router<App<S>>, events: MethodRouter<App<S>>) -> Router<App<S>> {
     Router::new()
@@ -54,10 +54,11 @@ pub(super) fn guarded(
         let checked = access.check(&visitor, &mut request);
         request.extensions_mut().insert(BodyLimit(body_bytes));
         let turns = turns.clone();
+        let intent = Intent::of(&request);
+        let may_be_retry = intent == Intent::Write && request.headers().contains_key(IDEMPOTENCY_KEY);
         async move {
             let mut response = match checked {
                 Ok(()) => {
-                    let intent = Intent::of(&request);
                     turns
                         .run(&visitor.strikes, intent, next.run(request.map(|body| open.receive(body))))
                         .await
@@ -66,6 +67,13 @@ pub(super) fn guarded(
             };
             if let Some(Rejected { reason, text }) = response.extensions_mut().remove() {
                 visitor.count_refusal(reason, &text);
+            }
+            // Whatever has stopped this attempt, in whichever route, an earlier one may have run.
+            if let Some(OfOneAttempt(failure)) = response.extensions_mut().remove().filter(|_| may_be_retry) {
+                let (head, body) = failure.after_some_effect().into_response().into_parts();
+                response.headers_mut().remove(CONTENT_LENGTH);
+                *response.status_mut() = head.status;
+                *response.body_mut() = body;
             }
             visitor.timeout_ms.store(0, std::sync::atomic::Ordering::Relaxed);
             if response.status() == StatusCode::SERVICE_UNAVAILABLE {

@@ -518,6 +518,9 @@ pub struct ProposeRequest {
     /// Kind of the records.
     #[prost(enumeration = "ProposalKind", tag = "6")]
     pub kind: i32,
+    /// More about the keys of some records, in Lovebird's own format.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub notes: ::prost::bytes::Bytes,
 }
 /// Outcome of a ProposeRequest. It holds for all records, unless `parts` lists several outcomes.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -7,7 +7,8 @@ use bytes::BytesMut;
 
 use crate::client::callers::{CallerId, Callers, Delivery};
 use crate::client::payload::Payload;
-use crate::format::record::{Number, RECORD_HEADER_BYTES, push_record};
+use crate::format::note::Note;
+use crate::format::record::{Number, RECORD_HEADER_BYTES, RecordRef};
 use crate::monitoring::spans::ProposeSpan;
 use crate::planted::{self, Bug};
 use crate::ports::queue::{Queue, Queued, too_late};
@@ -23,8 +24,8 @@ pub(crate) enum Numbering {
     None,
     /// When the client sends the command, the client chooses the next sequence number of its own session.
     Own,
-    /// The caller has chosen the number.
-    Given(Number),
+    /// The caller has chosen the number, and the note.
+    Given(Number, Option<Note>),
 }
 
 impl Numbering {
@@ -98,7 +99,7 @@ impl Command {
 pub(crate) enum Content {
     /// The payload of one record.
     One(Payload),
-    /// A batch of records. They have no sequence numbers, or those of one [key](super::keyed_batch).
+    /// A batch of records. They have no numbers, or those of one [key](super::keyed_batch).
     Batch { records: Vec<u8>, count: u32, version: u32 },
 }
 
@@ -128,9 +129,12 @@ impl Content {
     }
 
     /// Appends the records to a batch. If the content is a single record, `number` becomes the identity of this record in its session.
-    pub(crate) fn push(&self, batch: &mut BytesMut, number: Number) {
+    #[inline]
+    pub(crate) fn push(&self, batch: &mut BytesMut, number: Number, note: Option<Note>) {
         match self {
-            Content::One(payload) => push_record(batch, number, payload.as_slice()),
+            Content::One(payload) => {
+                RecordRef { number, note: note.map(Note::encode).as_ref(), payload: payload.as_slice() }.push_to(batch);
+            }
             Content::Batch { records, .. } => batch.extend_from_slice(records),
         }
     }

@@ -5,10 +5,13 @@ use std::time::Duration;
 
 use super::callers::Delivery;
 use super::command::{Command, Content, Numbering};
+use super::once::hash_of_request;
 use super::payload::Payload;
 use super::ticket::Ticket;
 use super::{Client, Committed, millis, read_opened, refused};
 use crate::error::{Cause, ProposeError};
+use crate::format::fingerprint;
+use crate::format::note::Note;
 use crate::format::record::{Number, SEQUENCE_MAX};
 use crate::ports::queue::Queue;
 use crate::ports::runtime::Instant;
@@ -25,7 +28,7 @@ pub const KEYS_KEPT: u16 = 1023;
 /// Maximum number of names whose sessions a client remembers.
 const NAMES_MAX: usize = 16 << 10;
 
-pub(super) const NAMES_FULL: &str =
+const NAMES_FULL: &str =
     "the memory for keys is full: try again later, or raise its budget with `lovebird keys`";
 
 /// Identifies one command of a caller. The command takes effect only once, even if it is proposed many times under this key.
@@ -62,6 +65,10 @@ pub(super) enum NotOpened {
     Invalid(String),
     /// The name has expired for good.
     Gone,
+    /// The name is that of a batch whose key belongs to another request.
+    Reused,
+    /// The name is that of a batch, and the group no longer stores such keys as sessions.
+    Outdated,
     Failed {
         reason: String,
         cause: Cause,
@@ -69,7 +76,7 @@ pub(super) enum NotOpened {
 }
 
 impl<S: Service> Client<S> {
-    /// Proposes a command under a key. If the key was used before, returns the first reply, and ignores the new command.
+    /// Proposes a command under a numbered key. If the key was used before for the same command, returns the first reply.
     ///
     /// If you drop the future, the command is not cancelled. You can call `propose_as` again with the same key, even from another process.
     ///
@@ -89,6 +96,7 @@ impl<S: Service> Client<S> {
     ///   leader does not know the key, and has no room for it. Keep the key for the retry: another call with it may still be on its way.
     /// - [`ProposeError::Unknown`] for most other failures, because an earlier attempt under the same key may be in flight. It is safe to
     ///   retry. [`ProposeError::is_retryable`] says whether a retry can help.
+    /// - [`ProposeError::KeyReused`] if another command has run under the key.
     /// - [`ProposeError::Expired`] if the name has expired.
     /// - [`ProposeError::ReplyGone`] if the command was applied, but the cluster no longer keeps the reply.
     /// - [`ProposeError::KeyTooOld`] if the name has used much higher numbers.
@@ -96,6 +104,28 @@ impl<S: Service> Client<S> {
     pub async fn propose_as(
         &self,
         key: &Key,
+        proposal: S::Proposal,
+    ) -> Result<Committed<S::Reply>, ProposeError> {
+        self.propose_numbered(key, fingerprint::of(&proposal), proposal).await
+    }
+
+    /// Like [`Client::propose_as`], but binds the key to `request`, as [`OnceKey::for_request`](super::OnceKey::for_request) does.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn propose_as_for_request(
+        &self,
+        key: &Key,
+        request: &[u8],
+        proposal: S::Proposal,
+    ) -> Result<Committed<S::Reply>, ProposeError> {
+        self.propose_numbered(key, hash_of_request(request), proposal).await
+    }
+
+    async fn propose_numbered(
+        &self,
+        key: &Key,
+        request: u32,
         proposal: S::Proposal,
     ) -> Result<Committed<S::Reply>, ProposeError> {
         let Key { name, number } = key;
@@ -114,9 +144,8 @@ impl<S: Service> Client<S> {
         let mut is_first_attempt = true;
         loop {
             let session = self.session_of(name, deadline).await?;
-            let result = self
-                .send_keyed(Number { session, sequence: *number, window }, None, payload.clone(), deadline)
-                .await;
+            let number = Number { session, sequence: *number, window };
+            let result = self.send_keyed((number, Note::Request(request)), None, payload.clone(), deadline).await;
             if !matches!(result, Err(ProposeError::Expired { .. })) {
                 return result;
             }
@@ -132,24 +161,23 @@ impl<S: Service> Client<S> {
     /// tries the number `fallback`.
     pub(super) async fn send_keyed(
         &self,
-        number: Number,
+        (number, note): (Number, Note),
         fallback: Option<Number>,
         payload: Payload,
         deadline: Instant,
     ) -> Result<Committed<S::Reply>, ProposeError> {
         let fallback = fallback.map(|number| (number, payload.clone()));
-        let mut pending = self.send(Numbering::Given(number), Content::One(payload), deadline, None);
+        let mut pending = self.send(Numbering::Given(number, Some(note)), Content::One(payload), deadline, None);
         let mut outcome = pending.outcome(deadline).await;
         if let Delivery::Outcome(Outcome::NotCommitted(refusal)) | Delivery::UnknownForGood(refusal) =
             &outcome
             && refusal.code == Code::KeyReused
             && let Some((number, payload)) = fallback
         {
-            pending = self.send(Numbering::Given(number), Content::One(payload), deadline, None);
+            pending = self.send(Numbering::Given(number, Some(note)), Content::One(payload), deadline, None);
             match pending.outcome(deadline).await {
-                // A second refusal removes no doubt about the first attempt.
-                Delivery::Outcome(Outcome::NotCommitted(Refusal { retry: false, .. }))
-                    if matches!(outcome, Delivery::UnknownForGood(_)) => {}
+                // A command under this key has run, whatever the leader holds against the second attempt.
+                Delivery::Outcome(Outcome::NotCommitted(Refusal { retry: false, .. })) => {}
                 second => outcome = second,
             }
         }
@@ -170,9 +198,8 @@ impl<S: Service> Client<S> {
                 retry: false,
                 ..
             })) => {}
-            Delivery::Outcome(Outcome::NotCommitted(Refusal { code: Code::KeyReused, reason, .. })) => {
-                return Err(ProposeError::NotCommitted { reason: reason.clone(), cause: Cause::KeyReused });
-            }
+            Delivery::Outcome(Outcome::NotCommitted(Refusal { code: Code::KeyReused, .. }))
+            | Delivery::UnknownForGood(Refusal { code: Code::KeyReused, .. }) => return Err(ProposeError::KeyReused),
             // Even if this attempt certainly failed, this caller or another caller may have proposed the same key earlier. So the outcome
             // is unknown.
             Delivery::Outcome(
@@ -214,6 +241,7 @@ impl<S: Service> Client<S> {
                 Ok(session)
             }
             Err(NotOpened::Invalid(reason)) => Err(refused(reason)),
+            Err(NotOpened::Reused | NotOpened::Outdated) => Err(refused(format!("the name {name:?} is reserved"))),
             Err(NotOpened::Gone) => {
                 let reason = format!(
                     "the name {name:?} was idle for too long; its commands may have taken effect before that, but \
@@ -258,8 +286,10 @@ impl<S: Service> Client<S> {
             }
         };
         let code = outcome.code();
-        let cause = if code == Code::KeyReused { Cause::KeyReused } else { self.cause(&outcome, &pending) };
+        let cause = self.cause(&outcome, &pending);
         let reason = match outcome {
+            _ if code == Code::KeyReused => return Err(NotOpened::Reused),
+            Outcome::Expired => return Err(NotOpened::Outdated),
             Outcome::Committed { replies, .. } => match read_opened(replies) {
                 Some(Opened::Session(session)) => return Ok(session),
                 Some(Opened::Gone) => return Err(NotOpened::Gone),

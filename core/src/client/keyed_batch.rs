@@ -1,12 +1,14 @@
 //! Many commands under one idempotency key. The built-in server's route `/batch` uses this.
 //!
-//! In each group, the key is the [name](crate::session::batch_name) of one unordered session. A command's sequence number
-//! is its place in the whole request. So a retry finds each command that has entered the log, even if a reshape has
-//! since divided the commands otherwise.
+//! Each group stores the key once, in the entry that has its items. Each item has a [note](crate::format::note) with its place in the
+//! whole request, and the group remembers the last place that has entered its log. So a retry finds each item, even if a reshape has since
+//! divided the items otherwise.
 //!
-//! Such a session keeps no order, but the message does. All commands that lack an outcome travel in one message, which a
-//! leader takes from front to back. If it puts off one command, for a quota or for any other temporary reason, it also
-//! puts off all new commands behind that one.
+//! All items that lack an outcome travel in one message, which a leader takes from front to back. If it puts off one item, for a quota or
+//! for any other temporary reason, it also puts off all new items behind that one.
+//!
+//! Before version 9 of the library's rules, the key is the [name](crate::session::batch_name) of an unordered session instead, and a place
+//! is a sequence number. A retry must go the same way as its first attempt, so the leader chooses: it answers `Expired` to the wrong way.
 
 use std::time::Duration;
 
@@ -16,12 +18,15 @@ use super::batch::Outcomes;
 use super::callers::Delivery;
 use super::command::{Content, Numbering};
 use super::command_sender::RETRY_INTERVAL;
-use super::key::{NAMES_FULL, NotOpened};
+use super::key::NotOpened;
+use super::once::{OnceKey, hash_of_request};
 use super::outcomes::decode_reply;
 use super::payload::Payload;
 use super::{Client, refused};
-use crate::error::{Cause, ProposeError};
-use crate::format::record::{Number, push_record};
+use crate::error::ProposeError;
+use crate::format::note::{Item, KeyNote, Note};
+use crate::format::once::Once;
+use crate::format::record::{Number, RecordRef};
 use crate::ports::limits::BATCH_BYTES_MAX;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::Outcome;
@@ -36,6 +41,8 @@ use crate::session::{EXPIRY_MS_MAX, batch_name};
 #[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct BatchKey {
+    key: OnceKey,
+    request: u32,
     name: String,
     keeps_replies: bool,
 }
@@ -45,24 +52,38 @@ impl BatchKey {
     /// gets [`ProposeError::KeyTooOld`] for the commands before that one.
     pub fn new(text: &str, scope: Option<KeyScope>, request: &[u8], keeps_replies: bool) -> BatchKey {
         // The prefix keeps a tenant's key from colliding with any key of a caller that has no tenant.
-        let key =
-            scope.map_or_else(|| format!("plain {text}"), |scope| format!("scoped {}", scope.name(text)));
-        BatchKey { name: batch_name::of(&key, request), keeps_replies }
+        let name = scope.map_or_else(|| format!("plain {text}"), |scope| format!("scoped {}", scope.name(text)));
+        let key = OnceKey::plain(text).within(scope);
+        BatchKey { key, request: hash_of_request(request), name: batch_name::of(&name, request), keeps_replies }
     }
 }
 
-/// A [`BatchKey`] that one group has stored.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug)]
-pub struct BatchSession {
-    id: u64,
-    keeps_replies: bool,
+/// How the items of a batch show their key.
+#[derive(Clone, Copy)]
+enum Way {
+    Notes(Number, KeyNote),
+    Session(u64),
 }
 
-impl BatchSession {
-    fn number(self, place: u16) -> Number {
-        let window = if self.keeps_replies { place } else { 0 };
-        Number { session: self.id, sequence: u64::from(place) + 1, window }
+impl Way {
+    /// Packs these commands into one message. Also returns the number of the first.
+    fn content_of(self, key: &BatchKey, commands: &[Pending]) -> (Number, Content) {
+        let BatchKey { keeps_replies, .. } = *key;
+        let name_prefix = batch_name::prefix_of(&key.name).expect("this is the name of a batch");
+        let identify = |place: u16| match self {
+            Way::Notes(number, note) => (number, Some(Note::Item(note, Item { place, keeps_replies, name_prefix }).encode())),
+            Way::Session(session) => {
+                (Number { session, sequence: u64::from(place) + 1, window: if keeps_replies { place } else { 0 } }, None)
+            }
+        };
+        let mut records = BytesMut::new();
+        let mut version = 1;
+        for Pending { place, payload, .. } in commands {
+            let (number, note) = identify(*place);
+            RecordRef { number, note: note.as_ref(), payload: payload.as_slice() }.push_to(&mut records);
+            version = version.max(payload.version);
+        }
+        (identify(commands[0].place).0, Content::Batch { records: records.into(), count: commands.len() as u32, version })
     }
 }
 
@@ -70,31 +91,24 @@ impl BatchSession {
 struct Pending {
     /// Its position among the outcomes.
     slot: usize,
-    number: Number,
+    place: u16,
     payload: Payload,
 }
 
 impl<S: Service> Client<S> {
-    /// Stores the key of a batch in this client's group, or finds it there.
-    ///
-    /// # Errors
-    /// [`Cause::KeyReused`] if the group has the key for another request. Otherwise those of [`Client::propose_as`].
-    #[doc(hidden)]
-    pub async fn open_batch(&self, key: &BatchKey) -> Result<BatchSession, ProposeError> {
-        let _calling = self.core.accept(true).await?;
+    /// Stores the key of a batch as a session, or finds it. `None` if the leader wants notes after all.
+    async fn open_batch(&self, key: &BatchKey, deadline: Instant) -> Result<Option<u64>, ProposeError> {
         // The key must outlast the client's own retries.
         let expiry = self.core.shared.options.key_expiry.max(self.timeout);
         let expiry = expiry.min(Duration::from_millis(EXPIRY_MS_MAX));
-        match self.open_name(&key.name, expiry, Instant::now() + self.timeout).await {
-            Ok(id) => Ok(BatchSession { id, keeps_replies: key.keeps_replies }),
+        match self.open_name(&key.name, expiry, deadline).await {
+            Ok(session) => Ok(Some(session)),
+            Err(NotOpened::Outdated) => Ok(None),
             Err(NotOpened::Invalid(reason)) => Err(refused(reason)),
             Err(NotOpened::Gone) => Err(ProposeError::Expired {
-                reason: "the request may have taken effect before that, but never will from now on"
-                    .to_owned(),
+                reason: "the request may have taken effect before that, but never will from now on".to_owned(),
             }),
-            Err(NotOpened::Failed { reason, cause: cause @ Cause::KeyReused }) => {
-                Err(ProposeError::NotCommitted { reason, cause })
-            }
+            Err(NotOpened::Reused) => Err(ProposeError::KeyReused),
             Err(NotOpened::Failed { reason, cause }) => {
                 let reason = format!("cannot store the key: {reason}");
                 Err(ProposeError::Unknown { reason, cause, has_key: true })
@@ -103,13 +117,13 @@ impl<S: Service> Client<S> {
     }
 
     /// Proposes this group's commands of a batch. Each comes with its place in the whole request, and the places must rise.
-    /// Returns their outcomes, which are those of [`Client::propose_as`].
+    /// Returns their outcomes, which are those of [`Client::propose_once`].
     #[doc(hidden)]
-    pub async fn propose_in_batch(
-        &self,
-        session: BatchSession,
-        commands: Vec<(u16, S::Proposal)>,
-    ) -> Outcomes<S> {
+    pub async fn propose_in_batch(&self, key: &BatchKey, commands: Vec<(u16, S::Proposal)>) -> Outcomes<S> {
+        let with_notes = match key.key.encode(self.core.shared.options.key_expiry, self.timeout) {
+            Ok((number, note)) => Way::Notes(Once::of_items(Once::bound(number, key.request)), note),
+            Err(error) => return commands.iter().map(|_| Err(error.clone())).collect(),
+        };
         let _calling = match self.core.accept(true).await {
             Ok(calling) => calling,
             Err(error) => return commands.iter().map(|_| Err(error.clone())).collect(),
@@ -120,15 +134,16 @@ impl<S: Service> Client<S> {
         for (slot, (place, proposal)) in commands.into_iter().enumerate() {
             outcomes.push(match Payload::of::<S>(encoding, &proposal) {
                 Ok(payload) => {
-                    pending.push(Pending { slot, number: session.number(place), payload });
+                    pending.push(Pending { slot, place, payload });
                     None
                 }
                 Err(error) => Some(Err(error)),
             });
         }
 
-        while let Some(first) = pending.first() {
-            let content = content_of(&pending);
+        let mut way = with_notes;
+        while !pending.is_empty() {
+            let (first, content) = way.content_of(key, &pending);
             let (count, version) = (content.count(), content.version());
             if content.bytes() > BATCH_BYTES_MAX {
                 let reason = format!(
@@ -139,7 +154,7 @@ impl<S: Service> Client<S> {
                 }
                 break;
             }
-            let mut ticket = self.send(Numbering::Given(first.number), content, deadline, None);
+            let mut ticket = self.send(Numbering::Given(first, None), content, deadline, None);
             let whole = match ticket.outcome(deadline).await {
                 Delivery::Outcome(outcome) => outcome,
                 Delivery::UnknownForGood(refusal) => Outcome::NotCommitted(refusal),
@@ -151,6 +166,7 @@ impl<S: Service> Client<S> {
             // The sending task repeats a message that has failed as a whole. Single commands are repeated here.
             let has_parts = matches!(whole, Outcome::Parts(_));
             let mut pieces = Pieces::new(whole, count);
+            let mut needs_session = false;
             pending.retain(|command| {
                 if let Some(outcome) = pieces.take_reply(usize::MAX, decode_reply::<S>) {
                     outcomes[command.slot] = Some(outcome);
@@ -159,10 +175,13 @@ impl<S: Service> Client<S> {
                 let (outcome, goes_again) = match pieces.take(1) {
                     outcome @ (Outcome::NotCommitted(Refusal { retry: true, .. })
                     | Outcome::Unknown { .. }) => (outcome, has_parts),
+                    Outcome::Expired if matches!(way, Way::Notes(..)) => {
+                        needs_session = true;
+                        (unknown("the key could not be stored in time"), true)
+                    }
                     Outcome::NotCommitted(refusal) => match refusal.code {
                         // An earlier copy of the message may still arrive.
-                        Code::SessionsFull => (unknown(NAMES_FULL), false),
-                        Code::JustSkipped => (unknown(refusal.reason), false),
+                        Code::SessionsFull | Code::JustSkipped => (unknown(refusal.reason), false),
                         // The client has refused the whole message for its newest commands.
                         code => (
                             Outcome::NotCommitted(refusal),
@@ -177,7 +196,14 @@ impl<S: Service> Client<S> {
             if pending.is_empty() || deadline <= Instant::now() + RETRY_INTERVAL {
                 break;
             }
-            runtime::sleep(RETRY_INTERVAL).await;
+            if !needs_session {
+                runtime::sleep(RETRY_INTERVAL).await;
+                continue;
+            }
+            match self.open_batch(key, deadline).await {
+                Ok(session) => way = session.map_or(with_notes, Way::Session),
+                Err(error) => pending.drain(..).for_each(|command| outcomes[command.slot] = Some(Err(error.clone()))),
+            }
         }
 
         let outcomes: Outcomes<S> =
@@ -187,12 +213,3 @@ impl<S: Service> Client<S> {
     }
 }
 
-/// Packs these commands into one message.
-fn content_of(commands: &[Pending]) -> Content {
-    let (mut records, mut version) = (BytesMut::new(), 1);
-    for Pending { number, payload, .. } in commands {
-        push_record(&mut records, *number, payload.as_slice());
-        version = version.max(payload.version);
-    }
-    Content::Batch { records: records.into(), count: commands.len() as u32, version }
-}

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | change the state, once | [`Client::propose`], or [`Client::propose_all`] for many commands |
 //! | continue to wait for a command after a timeout | [`Client::attempt`] |
-//! | pass on requests that may arrive twice, such as those of a web server | [`Client::propose_as`] |
+//! | pass on requests that may arrive twice, such as those of a web server | [`Client::propose_once`] |
 //! | read the state | [`Client::query`] |
 //! | read the state, and then follow its changes | [`Client::query_with_position`] |
 //! | read a past state | [`Client::query`] with [`Read::AsOf`](crate::ports::transport::Read::AsOf) |
@@ -28,9 +28,10 @@
 //! | [`ProposeError`] | the command | what you can do |
 //! |---|---|---|
 //! | `NotCommitted` | has not taken effect, and never will | propose it again if [`ProposeError::is_retryable`] says so |
-//! | `Unknown` | may have taken effect, or may take effect later | wait for the same command with an [`Attempt`], or propose it again under the same [`Key`] |
+//! | `Unknown` | may have taken effect, or may take effect later | wait for the same command with an [`Attempt`], or propose it again under the same [`OnceKey`] |
 //! | `Expired` | may have taken effect before its session expired. It cannot take effect any more | query the state to find out |
 //! | `KeyTooOld` | may have taken effect before. It cannot take effect any more | query the state to find out |
+//! | `KeyReused` | has not taken effect, but another command under its key has | find out why the key came twice |
 //! | `ReplyGone` | has taken effect | query the state for the information that was in the reply |
 //! | `Codec` | has usually taken effect; if not, the error text says so | build client and nodes with the same types |
 //!
@@ -93,7 +94,7 @@ pub(crate) use groups::NameClients;
 pub use groups::{GroupClient, Keyed, LazyGroups, group_of_command};
 pub use key::{KEYS_KEPT, Key};
 #[doc(hidden)]
-pub use keyed_batch::{BatchKey, BatchSession};
+pub use keyed_batch::BatchKey;
 use nodes::Denials;
 pub(crate) use nodes::{Home, Nodes};
 pub use once::OnceKey;

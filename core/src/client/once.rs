@@ -1,5 +1,6 @@
 //! Commands with a key that is any text.
 
+use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use sha2::{Digest, Sha256};
@@ -7,35 +8,36 @@ use sha2::{Digest, Sha256};
 use super::payload::Payload;
 use super::{Client, Committed, refused};
 use crate::error::{Cause, ProposeError};
+use crate::format::fingerprint;
+use crate::format::note::{KeyNote, Note};
 use crate::format::once::Once;
-use crate::ports::runtime::Instant;
+use crate::format::record::Number;
+use crate::ports::runtime::{self, Instant};
 use crate::service::Service;
 use crate::session::EXPIRY_MS_MAX;
 use crate::session::scope::KeyScope;
 
-/// Identifies one command by any text, such as a UUID. While the group remembers the key, a repeat gets the first reply and its log index.
+/// Identifies one command. While the group remembers the key, a retry gets the first reply and its log index. Another command under the
+/// same key gets [`ProposeError::KeyReused`].
 ///
-/// | kind | the group remembers it | after that |
-/// |---|---|---|
-/// | [plain](OnceKey::plain) | for a time after its first use | it is new, so **its command runs again** |
-/// | [timed](OnceKey::timed) | until its deadline | it is refused, so its command never runs twice |
+/// Take [`OnceKey::fresh`] unless you need another kind:
 ///
-/// Both times are log time, and may be a second longer than asked for. By default, a group remembers up to
-/// [`ONCE_KEYS_MAX`](crate::session::ONCE_KEYS_MAX) keys and 32 MiB of their replies. That allows 12 new keys a second if each
-/// lasts a day, and an operator can raise these [budgets](crate::session::KeyBudgets). A group never forgets a key early: it
-/// refuses new keys instead.
+/// | kind | the group remembers it | when memory is short | after its time |
+/// |---|---|---|---|
+/// | [fresh](OnceKey::fresh), or any UUIDv7 or ULID | for a day | it leaves early, and a retry is refused | **its command runs again** |
+/// | any other [plain](OnceKey::plain) text | for a day | new keys are refused | **its command runs again** |
+/// | [timed](OnceKey::timed) | until its deadline | new keys are refused | it is refused |
 ///
-/// Later writes remove the expired keys, so the figures of an idle group still count them.
-///
-/// The first such key switches its group to [version 4](crate::format::versions) of the library's rules. All members must answer.
+/// The day counts only time that running nodes have seen pass, so no wrong clock shortens it. The keys of all groups share an eighth of
+/// a node's memory. Each takes about 35 bytes and its reply.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[doc(alias("idempotency_key", "deduplication"))]
 pub struct OnceKey {
     text: String,
     life: Life,
-    fingerprint: Option<[u8; 32]>,
-    /// The fingerprint of another form of the same request.
-    other_fingerprint: Option<[u8; 32]>,
+    binding: Binding,
+    /// The hash of another form of the same request.
+    other_request: Option<u32>,
     scope: Option<KeyScope>,
 }
 
@@ -46,47 +48,64 @@ enum Life {
     Until(SystemTime),
 }
 
+/// What a retry must have in common with the first attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Binding {
+    Command,
+    /// A request with this hash.
+    Request(u32),
+    Nothing,
+}
+
+/// Stored keys depend on this hash.
+pub(super) fn hash_of_request(request: &[u8]) -> u32 {
+    let [a, b, c, d, ..]: [u8; 32] = Sha256::digest(request).into();
+    u32::from_le_bytes([a, b, c, d])
+}
+
 impl OnceKey {
+    /// A new key that no other caller has: a UUIDv7. Use it for all retries of one command. To retry after a crash, store its
+    /// [text](OnceKey::as_str) before you propose, and pass that to [`OnceKey::plain`].
+    pub fn fresh() -> OnceKey {
+        let random = (u128::from(runtime::random_u64()) << 64 | u128::from(runtime::random_u64())).to_le_bytes();
+        let random = random.first_chunk().expect("a UUID needs 10 of the 16 bytes");
+        let uuid = uuid::Builder::from_unix_timestamp_millis(runtime::unix_time() / 1_000_000, random).into_uuid();
+        OnceKey::plain(uuid.to_string())
+    }
+
     /// A key that the group remembers for [`ClientOptions::key_expiry`](super::ClientOptions::key_expiry), by default a day.
     pub fn plain(text: impl Into<String>) -> OnceKey {
-        OnceKey {
-            text: text.into(),
-            life: Life::Default,
-            fingerprint: None,
-            other_fingerprint: None,
-            scope: None,
-        }
+        OnceKey { text: text.into(), life: Life::Default, binding: Binding::Command, other_request: None, scope: None }
     }
 
     /// The same key as [`OnceKey::plain`], remembered for `time`: at most 366 days, and at least the client's timeout. The time of
     /// its first use counts.
     pub fn plain_for(text: impl Into<String>, time: Duration) -> OnceKey {
-        OnceKey {
-            text: text.into(),
-            life: Life::For(time),
-            fingerprint: None,
-            other_fingerprint: None,
-            scope: None,
-        }
+        OnceKey { life: Life::For(time), ..OnceKey::plain(text) }
     }
 
-    /// A key that carries its deadline, at most 366 days ahead. **The same text with another deadline is another key.** So store the
-    /// deadline with the request, or compute it from the time at which the request was created.
+    /// A key that carries its deadline in log time, at most 366 days ahead. **The same text with another deadline is another key.** So
+    /// store the deadline with the request, or compute it from the time at which the request was created.
     pub fn timed(text: impl Into<String>, deadline: SystemTime) -> OnceKey {
-        OnceKey {
-            text: text.into(),
-            life: Life::Until(deadline),
-            fingerprint: None,
-            other_fingerprint: None,
-            scope: None,
-        }
+        OnceKey { life: Life::Until(deadline), ..OnceKey::plain(text) }
     }
 
-    /// Binds the key to one request, such as the body of an HTTP call. If the group remembers the key for another request, it refuses
-    /// the command with [`Cause::KeyReused`]. The same key without a request counts as a repeat.
+    /// The text of the key.
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    /// Binds the key to a request, such as the body of an HTTP call, in place of its command. Use this if each attempt makes a slightly
+    /// different command from the same request, for example with the present time.
     #[must_use]
     pub fn for_request(self, request: impl AsRef<[u8]>) -> OnceKey {
-        OnceKey { fingerprint: Some(Sha256::digest(request).into()), ..self }
+        OnceKey { binding: Binding::Request(hash_of_request(request.as_ref())), ..self }
+    }
+
+    /// Lets any command under this key count as a retry. **Another command then gets the reply of the first one, and never runs.**
+    #[must_use]
+    pub fn unbound(self) -> OnceKey {
+        OnceKey { binding: Binding::Nothing, ..self }
     }
 
     /// Makes this the key of a tenant, for whom the node's own client proposes.
@@ -100,60 +119,68 @@ impl OnceKey {
     #[doc(hidden)]
     #[must_use]
     pub fn or_request(self, request: impl AsRef<[u8]>) -> OnceKey {
-        OnceKey { other_fingerprint: Some(Sha256::digest(request).into()), ..self }
+        OnceKey { other_request: Some(hash_of_request(request.as_ref())), ..self }
+    }
+
+    /// The number of the key before it is bound, and its note. The client may send its command again until its `timeout`.
+    pub(super) fn encode(&self, default_expiry: Duration, timeout: Duration) -> Result<(Number, KeyNote), ProposeError> {
+        let (is_timed, time) = match self.life {
+            Life::Default => (false, default_expiry),
+            Life::For(time) => (false, time),
+            Life::Until(deadline) => (true, deadline.duration_since(UNIX_EPOCH).unwrap_or_default()),
+        };
+        let seconds = if is_timed { time.as_secs().into() } else { time.as_nanos().div_ceil(1_000_000_000) };
+        let is_valid = !self.text.is_empty() && (is_timed || (1..=EXPIRY_MS_MAX.into()).contains(&time.as_millis()));
+        let Some(seconds) = u32::try_from(seconds).ok().filter(|_| is_valid) else {
+            return Err(refused("invalid key: expected a text, and a time from a millisecond to 366 days".to_owned()));
+        };
+        let floor = if is_timed { 0 } else { timeout.as_secs().saturating_add(1).min(EXPIRY_MS_MAX / 1000) };
+        let (number, note) = Once::number(&self.text, is_timed, seconds.max(floor as u32));
+        Ok((self.scope.map_or(number, |scope| scope.once(number)), note))
+    }
+}
+
+impl fmt::Display for OnceKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.text.fmt(f)
     }
 }
 
 impl<S: Service> Client<S> {
-    /// Like [`Client::propose_as`], with a key that needs no name and no number.
+    /// Proposes a command under a key. It takes effect once, however often it is proposed, through whichever client and node.
     ///
     /// ```no_run
     /// # use lovebird_core::{client::{Client, OnceKey}, error::ProposeError, service::Service};
     /// # async fn example<S: Service<Proposal = u64>>(client: Client<S>) -> Result<(), ProposeError> {
-    /// let key = OnceKey::plain("invoice-4711");
+    /// let key = OnceKey::fresh();
     /// assert_eq!(client.propose_once(&key, 5).await?.index, client.propose_once(&key, 5).await?.index);
     /// # Ok(())
     /// # }
     /// ```
     ///
     /// # Errors
-    /// Those of [`Client::propose_as`]. [`ProposeError::Expired`] says that the deadline of a timed key has passed.
+    /// Those of [`Client::propose_as`]. [`ProposeError::KeyTooOld`] says that the key may have left early, and
+    /// [`ProposeError::Expired`] that the deadline of a timed key has passed.
     pub async fn propose_once(
         &self,
         key: &OnceKey,
         proposal: S::Proposal,
     ) -> Result<Committed<S::Reply>, ProposeError> {
-        let (is_timed, time) = match key.life {
-            Life::Default => (false, self.core.shared.options.key_expiry),
-            Life::For(time) => (false, time),
-            Life::Until(deadline) => (true, deadline.duration_since(UNIX_EPOCH).unwrap_or_default()),
-        };
-        let seconds = if is_timed { time.as_secs().into() } else { time.as_nanos().div_ceil(1_000_000_000) };
-        let is_valid =
-            !key.text.is_empty() && (is_timed || (1..=EXPIRY_MS_MAX.into()).contains(&time.as_millis()));
-        let Some(seconds) = u32::try_from(seconds).ok().filter(|_| is_valid) else {
-            return Err(refused(
-                "invalid key: expected a text, and a time from a millisecond to 366 days".to_owned(),
-            ));
-        };
-        // The client may send the command again until its timeout.
-        let floor =
-            if is_timed { 0 } else { self.timeout.as_secs().saturating_add(1).min(EXPIRY_MS_MAX / 1000) };
-        let seconds = seconds.max(floor as u32);
+        let (number, note) = key.encode(self.core.shared.options.key_expiry, self.timeout)?;
         let _calling = self.core.accept(true).await?;
-        let number = Once::number(&key.text, is_timed, seconds);
-        let number = key.scope.map_or(number, |scope| scope.once(number));
-        let fallback = key.other_fingerprint.map(|fingerprint| Once::bound(number, &fingerprint));
-        let number = key.fingerprint.map_or(number, |fingerprint| Once::bound(number, &fingerprint));
         let deadline = Instant::now() + self.timeout;
         let encoding = self.encoding_of::<S>().await;
         let payload = Payload::of::<S>(encoding, &proposal)?;
-        self.send_keyed(number, fallback, payload, deadline).await.map_err(|error| match error {
-            ProposeError::KeyTooOld if is_timed => ProposeError::Expired {
+        let fallback = key.other_request.map(|request| Once::bound(number, request));
+        let number = match key.binding {
+            Binding::Command => Once::bound(number, fingerprint::of(&proposal)),
+            Binding::Request(request) => Once::bound(number, request),
+            Binding::Nothing => number,
+        };
+        self.send_keyed((number, Note::Key(note)), fallback, payload, deadline).await.map_err(|error| match error {
+            ProposeError::KeyTooOld if matches!(key.life, Life::Until(_)) => ProposeError::Expired {
                 reason: "the key's deadline has passed; its command may have taken effect before, but never will from now on".to_owned(),
             },
-            // A repeat has met the last moment of its key.
-            ProposeError::KeyTooOld => ProposeError::ReplyGone { index: None },
             ProposeError::Expired { .. } => {
                 let reason = "the leader does not know this kind of key: upgrade all nodes".to_owned();
                 ProposeError::Unknown { reason, cause: Cause::Refused, has_key: true }

@@ -17,11 +17,11 @@ pub struct ClientOptions {
     pub group: GroupId,
     /// Timeout for each command and query. By default 5 s.
     pub timeout: Duration,
-    /// The cluster forgets the client's session after this idle time, measured in log time. By default an hour. The next command of the
+    /// The cluster forgets the client's session after this idle time, or when the client is dropped. By default an hour. The next command of the
     /// client then opens a new session. But if the outcome of an old command is still unknown when the session expires, nobody can find out
-    /// this outcome any more. The cluster has room for 262,144 sessions. If many short-lived programs connect, choose a shorter time.
+    /// this outcome any more. The cluster has room for 262,144 sessions. If many programs exit soon after they connect, choose a shorter time.
     pub session_expiry: Duration,
-    /// The name of a [`Key`] expires after this idle time, measured in log time. By default a day. A plain [`OnceKey`](super::OnceKey) is
+    /// The name of a [`Key`] expires after this idle time. By default a day. A plain [`OnceKey`](super::OnceKey) is
     /// remembered for as long.
     pub key_expiry: Duration,
 }

@@ -63,7 +63,8 @@ impl Drop for CallGuard<'_> {
 /// A queue, and the task that sends its items.
 pub(super) struct Channel<T: Queued> {
     pub(super) waiting: Arc<Queue<T>>,
-    task: Task,
+    /// `None` if the task ends by itself once the queue is closed.
+    task: Option<Task>,
 }
 
 impl<T: Queued<Callers: Send> + Send + 'static> Channel<T> {
@@ -78,14 +79,14 @@ impl<T: Queued<Callers: Send> + Send + 'static> Channel<T> {
             let _guard = guard;
             sending.await;
         });
-        Channel { waiting, task }
+        Channel { waiting, task: Some(task) }
     }
 }
 
 impl<T: Queued> Drop for Channel<T> {
     fn drop(&mut self) {
         self.waiting.close("the client was dropped");
-        self.task.abort();
+        self.task.iter().for_each(Task::abort);
     }
 }
 
@@ -122,7 +123,10 @@ impl Core {
         let send = |waiting| {
             CommandSender::new(waiting, nodes.clone(), groups.clone(), options.session_expiry).run()
         };
-        let (commands, plain_commands) = (Channel::open(&nodes, send), Channel::open(&nodes, send));
+        let mut commands = Channel::open(&nodes, send);
+        // This task has a session to close.
+        commands.task = None;
+        let plain_commands = Channel::open(&nodes, send);
         let queries = Channel::open(&nodes, |waiting| QuerySender::new(waiting, nodes.clone()).run());
         Core {
             shared: Arc::new(Shared {

@@ -33,8 +33,6 @@ pub enum Cause {
     /// The client has ended, because its node or its async runtime has stopped. Every later call of this client fails at once. Another
     /// client may succeed.
     Closed,
-    /// The key was used for [another request](crate::client::OnceKey::for_request).
-    KeyReused,
     /// The replicas could not apply the command, and have [skipped](crate::node::FailedRecords) it. It has a log index, but
     /// no effect. A retry with the same key gets this error again. For a short while, so does any equal command, which then gets no
     /// log index and does not use up its key.
@@ -73,12 +71,14 @@ pub enum ProposeError {
         /// Explains what is known about the command, and what to do next.
         reason: String,
     },
-    /// The key's number is more than [`KEYS_KEPT`](crate::client::KEYS_KEPT) below the highest number of its name. The cluster no longer
-    /// knows whether it has applied a command with this key. It will never apply one from now on.
-    #[error(
-        "the key's number is too old: its command may have been applied before, but never will be from now on"
-    )]
+    /// The cluster no longer knows whether it has applied a command with this key, and does not apply this one. Either the key carries
+    /// a time from which keys have [left early](crate::client::OnceKey), or its number is more than
+    /// [`KEYS_KEPT`](crate::client::KEYS_KEPT) below the highest number of its name.
+    #[error("the key is too old: its command may have been applied before, and is not applied now")]
     KeyTooOld,
+    /// Another command under this key has run, and this one has not. If both were meant as the same, do not propose it under a new key.
+    #[error("the key was used for another request, whose command has run. This one has had no effect")]
+    KeyReused,
     /// The command was applied once, but its reply is gone. The command is not applied again. There are three possible reasons:
     ///
     /// - The client has confirmed earlier that it no longer needs the reply.

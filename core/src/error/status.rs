@@ -14,6 +14,7 @@ pub(crate) struct Codes {
 
 impl Codes {
     const INVALID: Codes = Codes { http: 400, grpc: 3 };
+    const UNPROCESSABLE: Codes = Codes { http: 422, grpc: 3 };
     const DENIED: Codes = Codes { http: 403, grpc: 7 };
     pub(crate) const CONFLICT: Codes = Codes { http: 409, grpc: 9 };
     const GONE: Codes = Codes { http: 410, grpc: 9 };
@@ -32,7 +33,7 @@ impl Codes {
             Cause::Refused => Codes::INVALID,
             Cause::Denied => Codes::DENIED,
             Cause::UnfitType => Codes::INTERNAL,
-            Cause::KeyReused | Cause::Skipped => Codes { http: 422, ..Codes::INVALID },
+            Cause::Skipped => Codes::UNPROCESSABLE,
         }
     }
 }
@@ -47,7 +48,7 @@ impl ProposeError {
     /// | `NotCommitted`, [`Cause::Closed`] | no, but another client may succeed | 503 | `UNAVAILABLE` |
     /// | `NotCommitted`, [`Cause::Refused`] | no | 400 | `INVALID_ARGUMENT` |
     /// | `NotCommitted`, [`Cause::UnfitType`] | no | 500 | `INTERNAL` |
-    /// | `NotCommitted`, [`Cause::KeyReused`] or [`Cause::Skipped`] | no | 422 | `INVALID_ARGUMENT` |
+    /// | `NotCommitted`, [`Cause::Skipped`]; `KeyReused` | no | 422 | `INVALID_ARGUMENT` |
     /// | `NotCommitted`, [`Cause::Denied`] | no | 403 | `PERMISSION_DENIED` |
     /// | `Unknown`, [`Cause::Temporary`] | only under a key, and with the same key | 504 | `DEADLINE_EXCEEDED` |
     /// | `Unknown`, [`Cause::Closed`] | no | 504 | `DEADLINE_EXCEEDED` |
@@ -82,10 +83,11 @@ impl ProposeError {
             ProposeError::Unknown { cause: Cause::Temporary | Cause::Closed, .. } => Codes::TIMEOUT,
             // This call was refused, but an earlier one may have taken effect.
             ProposeError::Unknown {
-                cause: Cause::Refused | Cause::Denied | Cause::KeyReused | Cause::Skipped | Cause::UnfitType,
+                cause: Cause::Refused | Cause::Denied | Cause::Skipped | Cause::UnfitType,
                 ..
             } => Codes::UNKNOWN,
             ProposeError::Expired { .. } | ProposeError::KeyTooOld => Codes::GONE,
+            ProposeError::KeyReused => Codes::UNPROCESSABLE,
             ProposeError::ReplyGone { .. } => Codes::ALREADY_DONE,
             ProposeError::Codec { .. } => Codes::INTERNAL,
         }

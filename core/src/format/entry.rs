@@ -6,7 +6,8 @@
 //! - `Commands` and `Outcomes`: a batch of records ([`crate::format::record`]).
 //! - `Wake`: one record with an empty payload.
 //! - `Sessions`: a batch of session openings ([`crate::session`]), which are not counted as records. From version 6 of
-//!   the library on, it may hold new budgets for keys instead, and from version 7 on, the order of a drain.
+//!   the library on, it may hold new budgets for keys instead, from version 7 on the order of a drain, and from version 9 on
+//!   how far keys have aged.
 //! - `Membership`: the encoded membership.
 //! - `Version`: a [`crate::format::versions::VersionEntry`].
 //! - All others: empty.

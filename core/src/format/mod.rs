@@ -6,6 +6,7 @@ pub mod codec;
 pub mod identity;
 pub mod model;
 pub mod record;
+pub mod note;
 pub mod entry;
 #[doc(hidden)]
 pub mod era;
@@ -27,3 +28,4 @@ pub mod skip;
 #[doc(hidden)]
 pub mod restored;
 pub(crate) mod once;
+pub(crate) mod fingerprint;

@@ -9,8 +9,9 @@
 //! | 0 | 8 | session; 0 for none |
 //! | 8 | 6 | sequence within the session, from 1; 0 without a session |
 //! | 14 | 2 | window: number of earlier commands whose replies the client may still ask for; 0 without a session |
-//! | 16 | 4 | length of the payload |
-//! | 20 | … | payload, in the entry's codec |
+//! | 16 | 4 | length of the payload. The highest bit says that the record has a note |
+//! | 20 | 0 or 16 | the [note](super::note) |
+//! | | … | payload, in the entry's codec |
 //!
 //! From version 3 of the library on, the first 16 bytes may instead number the command of a link (`format/link.rs`). From version 4 on,
 //! they may hold a key (`format/once.rs`).
@@ -19,9 +20,13 @@ use bytes::{Buf, Bytes, BytesMut};
 use thiserror::Error;
 
 use super::link::LinkId;
+use super::note::NOTE_BYTES;
 
 /// Length of the header before a record's payload, in bytes.
 pub const RECORD_HEADER_BYTES: usize = 20;
+
+/// The bit of the length that marks a record with a note.
+const HAS_NOTE: u32 = 1 << 31;
 
 /// The largest payload of a new record, 16 MiB. Replicas also read larger payloads that are in the log already, so a later version can
 /// lower this limit.
@@ -72,8 +77,17 @@ impl Number {
 pub struct Record {
     /// The session and the sequence number of the command.
     pub number: Number,
+    /// What else the log says about the command's key.
+    pub note: Option<[u8; NOTE_BYTES]>,
     /// The encoded command. Empty for a wake.
     pub payload: Bytes,
+}
+
+impl Record {
+    /// The same record, borrowed.
+    pub fn as_ref(&self) -> RecordRef<'_> {
+        RecordRef { number: self.number, note: self.note.as_ref(), payload: &self.payload }
+    }
 }
 
 /// The reason why bytes are not a valid batch of records.
@@ -130,15 +144,7 @@ pub fn push_record(batch: &mut BytesMut, number: Number, payload: &[u8]) {
         "a payload of {} bytes exceeds the limit of {PAYLOAD_BYTES_MAX}",
         payload.len()
     );
-    let Number { session, sequence, window } = number;
-    assert!(sequence <= SEQUENCE_MAX, "a sequence of {sequence} exceeds the limit of {SEQUENCE_MAX}");
-    batch.reserve(RECORD_HEADER_BYTES + payload.len());
-    let mut header = [0; RECORD_HEADER_BYTES];
-    header[..8].copy_from_slice(&session.to_le_bytes());
-    header[8..16].copy_from_slice(&(sequence | u64::from(window) << 48).to_le_bytes());
-    header[16..].copy_from_slice(&(payload.len() as u32).to_le_bytes());
-    batch.extend_from_slice(&header);
-    batch.extend_from_slice(payload);
+    RecordRef { number, note: None, payload }.push_to(batch);
 }
 
 /// Appends one record without a session. `encode` writes the payload directly into the batch. After an error, the batch is unchanged.
@@ -179,8 +185,39 @@ pub fn records_in(batch: &[u8]) -> RecordRefs<'_> {
 pub struct RecordRef<'a> {
     /// The session and the sequence number of the command.
     pub number: Number,
+    /// What else the log says about the command's key.
+    pub note: Option<&'a [u8; NOTE_BYTES]>,
     /// The encoded command.
     pub payload: &'a [u8],
+}
+
+impl RecordRef<'_> {
+    /// The length of the whole record in its batch.
+    #[inline]
+    pub fn encoded_bytes(&self) -> usize {
+        RECORD_HEADER_BYTES + self.note.map_or(0, |_| NOTE_BYTES) + self.payload.len()
+    }
+
+    /// Appends this record to a batch.
+    ///
+    /// # Panics
+    /// Panics if the sequence number is above [`SEQUENCE_MAX`].
+    #[inline]
+    pub fn push_to(&self, batch: &mut BytesMut) {
+        let Number { session, sequence, window } = self.number;
+        assert!(sequence <= SEQUENCE_MAX, "a sequence of {sequence} exceeds the limit of {SEQUENCE_MAX}");
+        batch.reserve(self.encoded_bytes());
+        let length = self.payload.len() as u32 | self.note.map_or(0, |_| HAS_NOTE);
+        let mut header = [0; RECORD_HEADER_BYTES];
+        header[..8].copy_from_slice(&session.to_le_bytes());
+        header[8..16].copy_from_slice(&(sequence | u64::from(window) << 48).to_le_bytes());
+        header[16..].copy_from_slice(&length.to_le_bytes());
+        batch.extend_from_slice(&header);
+        if let Some(note) = self.note {
+            batch.extend_from_slice(note);
+        }
+        batch.extend_from_slice(self.payload);
+    }
 }
 
 /// Iterates over a batch; see [`records_in`].
@@ -201,12 +238,18 @@ impl<'a> RecordRefs<'a> {
         let session = header.get_u64_le();
         let sequence = header.get_u64_le();
         let number = Number { session, sequence: sequence & SEQUENCE_MAX, window: (sequence >> 48) as u16 };
-        let bytes = header.get_u32_le() as usize;
+        let length = header.get_u32_le();
+        let (note, payload) = match payload.split_first_chunk() {
+            _ if length & HAS_NOTE == 0 => (None, payload),
+            Some((note, payload)) => (Some(note), payload),
+            None => return Err(RecordError::Short { record, missing: NOTE_BYTES - payload.len() }),
+        };
+        let bytes = (length & !HAS_NOTE) as usize;
         let Some((payload, rest)) = payload.split_at_checked(bytes) else {
             return Err(RecordError::Short { record, missing: bytes - payload.len() });
         };
         (self.rest, self.next) = (rest, record + 1);
-        Ok(RecordRef { number, payload })
+        Ok(RecordRef { number, note, payload })
     }
 }
 
@@ -240,12 +283,12 @@ impl Iterator for Records {
         let mut within = RecordRefs { rest: &self.rest, next: self.next };
         let taken = within.next()?;
         let (left, next) = (within.rest.len(), within.next);
-        let taken = taken.map(|record| (record.number, record.payload.len()));
+        let taken = taken.map(|record| (record.number, record.note.copied(), record.payload.len()));
         self.next = next;
         Some(match taken {
-            Ok((number, bytes)) => {
+            Ok((number, note, bytes)) => {
                 self.rest.advance(self.rest.len() - left - bytes);
-                Ok(Record { number, payload: self.rest.split_to(bytes) })
+                Ok(Record { number, note, payload: self.rest.split_to(bytes) })
             }
             Err(error) => {
                 self.rest.clear();

@@ -12,7 +12,7 @@ use super::codec::{Bincode, Codec, Data};
 use super::directory::is_on_disk;
 use super::entry::{Entry, EntryKind, Header};
 use super::identity::{ClusterId, GroupId, Membership, RaftId};
-use super::record::{Number, RECORD_HEADER_BYTES, push_record, records_in};
+use super::record::{Number, push_record, records_in};
 use super::reply::{end_of_reply, first_reply};
 use super::versions::Versions;
 
@@ -329,7 +329,7 @@ pub(crate) fn with_placeholders(entry: Entry, skipped: &[u64], out: &mut Vec<Ent
     let mut next = entry.header.first_index;
     let mut take = |count: u64| {
         let records = records_in(&rest).flatten().take(count as usize);
-        let bytes = records.map(|record| RECORD_HEADER_BYTES + record.payload.len()).sum();
+        let bytes = records.map(|record| record.encoded_bytes()).sum();
         rest.split_to(bytes)
     };
     for &index in skipped {

@@ -27,7 +27,7 @@
 //! | 6 | records may be skipped; the budgets for keys and replies may be raised; the SQL layer has stricter rules |
 //! | 7 | a group may be drained |
 //! | 8 | each leader's records have a seed of their own |
-//! | 9 | keys are compact, and age by seen time; old verdicts of skips are forgotten; SQL's patterns keep the time limit |
+//! | 9 | records may have notes; keys age by seen time, have no fixed budget, and may leave early; old verdicts of skips are forgotten; SQL's patterns keep the time limit |
 //!
 //! The library's version also decides which formats a node writes to its log, to its snapshots and to other nodes. A node writes a new
 //! format only when its version is in force. Until then, an older build can read everything that a newer build has written.
@@ -119,6 +119,11 @@ impl Versions {
     /// Whether these versions allow other budgets for keys than the default.
     pub(crate) fn allow_key_budgets(self) -> bool {
         self.library >= SURVIVAL_VERSION
+    }
+
+    /// Whether these versions allow [notes](super::note), and let keys [age](crate::session) by seen time and leave early.
+    pub(crate) fn allow_notes(self) -> bool {
+        self.library >= BOUNDS_VERSION
     }
 
     /// The newest versions that two nodes have in common. One node supports `self`, and the other node supports `others`.

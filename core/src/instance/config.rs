@@ -146,6 +146,8 @@ pub struct Config {
     pub applies_in_place: bool,
     /// Settings of the clients that [`Node::client`](crate::node::Node::client) returns.
     pub client: ClientOptions,
+    /// The memory for the idempotency keys of all groups. `None` takes an eighth of what the process may use.
+    pub key_memory_bytes: Option<u64>,
     /// Limits on the connections and the memory of callers on other machines.
     pub limits: Limits,
     /// Whether a founder first listens for members of a former cluster. Only tests on a new network may switch this off.
@@ -212,6 +214,7 @@ impl Default for Config {
             wall_clock: runtime::unix_time,
             applies_in_place: false,
             client: ClientOptions::default(),
+            key_memory_bytes: None,
             limits: Limits::default(),
             listens_before_founding: true,
             library_version: LIBRARY_VERSION,

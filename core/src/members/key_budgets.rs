@@ -1,4 +1,4 @@
-//! Raises a group's budgets for keys.
+//! Raises a group's budgets for keys, and lets keys leave.
 
 use super::changer::Changer;
 use super::version_upgrade::VersionChange;
@@ -16,6 +16,14 @@ impl Changer {
                 self.ask_leader(leader, calls::write_key_budgets(&*node, self.peers.route(leader), wish))
                     .await
             }
+        }
+    }
+
+    /// Lets the oldest keys leave, up to this part of their memory. The caller has seen version 9 in force, and repeats a failed call.
+    pub(crate) async fn evict_keys(&self, part: f64) {
+        let _awake = self.consensus.keep_awake();
+        if let Err(refusal) = self.write_version_entry(VersionChange::EvictKeys(part)).await {
+            tracing::debug!(reason = refusal.reason, "cannot let idempotency keys leave");
         }
     }
 

@@ -32,6 +32,8 @@ pub(crate) enum VersionChange {
     Hold(Option<u32>),
     /// Raises the budgets for keys. They are rules like the versions, but have an entry of their own.
     KeyBudgets(KeyBudgets),
+    /// Lets the oldest keys leave, up to this part of their memory, with an entry of the same kind.
+    EvictKeys(f64),
     /// Changes the stage of a drain, with an entry of the same kind.
     Drain(Order),
 }

@@ -1,4 +1,4 @@
-//! The gauges and the early warnings for the budgets of idempotency keys.
+//! The gauges and the early warnings for the budgets of numbered keys and sessions, and the gauges of the other keys.
 
 use std::time::Duration;
 
@@ -22,23 +22,7 @@ struct Budget {
     warning: Option<&'static str>,
 }
 
-const BUDGETS: [Budget; 4] = [
-    Budget {
-        label: "keys",
-        share: |usage| usage.keys as f64 / usage.budgets.keys as f64,
-        warning: Some(
-            "idempotency keys have used most of their budget, and new keys are refused when it is full: raise \
-             it with `lovebird keys --max-keys`",
-        ),
-    },
-    Budget {
-        label: "reply_bytes",
-        share: |usage| usage.reply_bytes as f64 / usage.budgets.reply_bytes as f64,
-        warning: Some(
-            "the replies to idempotency keys have used most of their budget, and old replies are dropped when \
-             it is full: raise it with `lovebird keys --max-reply-mib`",
-        ),
-    },
+const BUDGETS: [Budget; 2] = [
     Budget {
         label: "name_bytes",
         share: |usage| usage.name_bytes as f64 / usage.budgets.name_bytes as f64,
@@ -60,13 +44,16 @@ const BUDGETS: [Budget; 4] = [
 pub(crate) struct KeyGauges {
     keys: u64,
     /// For each budget, the share in the fullest group.
-    shares: [f64; 4],
+    shares: [f64; 2],
+    /// The shortest window of a group whose keys leave early.
+    window: Option<u32>,
     is_incomplete: bool,
 }
 
 impl KeyGauges {
     /// Adds a group, and raises or ends its warnings.
-    pub(crate) fn add(&mut self, usage: &KeyUsage, telemetry: &Telemetry) {
+    pub(crate) fn add(&mut self, usage: &KeyUsage, window: Option<u32>, telemetry: &Telemetry) {
+        self.window = self.window.into_iter().chain(window).min();
         self.keys += usage.keys;
         for (budget, highest) in BUDGETS.iter().zip(&mut self.shares) {
             let share = (budget.share)(usage);
@@ -92,6 +79,7 @@ impl KeyGauges {
             return;
         }
         labels.gauge(metrics::KEYS).set(self.keys as f64);
+        labels.gauge(metrics::KEY_WINDOW_SECONDS).set(self.window.unwrap_or(0));
         for (budget, share) in BUDGETS.iter().zip(self.shares) {
             labels.and("budget", budget.label).gauge(metrics::KEY_BUDGET_USED_RATIO).set(share);
         }

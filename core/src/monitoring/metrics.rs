@@ -67,9 +67,15 @@ pub(crate) const SESSIONS: Metric =
     Metric("lovebird_sessions", "Open sessions, including the names of idempotency keys");
 pub(crate) const KEYS: Metric =
     Metric("lovebird_keys", "Plain and timed idempotency keys that are remembered");
+pub(crate) const KEY_MEMORY_BYTES: Metric =
+    Metric("lovebird_key_memory_bytes", "Memory of the idempotency keys of all groups, with their replies");
+pub(crate) const KEY_WINDOW_SECONDS: Metric = Metric(
+    "lovebird_key_window_seconds",
+    "Age beyond which a key that carries its time is refused, or 0 while no key has left early",
+);
 pub(crate) const KEY_BUDGET_USED_RATIO: Metric = Metric(
     "lovebird_key_budget_used_ratio",
-    "Used share of a budget for idempotency keys or replies, in the fullest group of a name",
+    "Used share of the memory for keys, or of a budget for numbered keys in the fullest group of a name",
 );
 pub(crate) const HELD_BYTES: Metric =
     Metric("lovebird_held_bytes", "Memory that the node holds for its callers");

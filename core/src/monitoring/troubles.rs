@@ -46,6 +46,8 @@ pub(crate) enum Trouble {
     NoSnapshot,
     WrongClock,
     CertificateEnds,
+    /// The memory for idempotency keys is nearly full.
+    KeyMemory,
     /// The cluster is a restored one that nobody has declared the real one.
     Trial,
     /// It matters to operators, but nothing else follows from it.
@@ -54,7 +56,7 @@ pub(crate) enum Trouble {
 
 impl Trouble {
     /// One trouble of each kind.
-    pub(crate) const KINDS: [Trouble; 23] = [
+    pub(crate) const KINDS: [Trouble; 24] = [
         Trouble::Stopped,
         Trouble::Retired,
         Trouble::Reshape,
@@ -76,6 +78,7 @@ impl Trouble {
         Trouble::NoSnapshot,
         Trouble::WrongClock,
         Trouble::CertificateEnds,
+        Trouble::KeyMemory,
         Trouble::Trial,
         Trouble::Other,
     ];
@@ -104,6 +107,7 @@ impl Trouble {
             Trouble::NoSnapshot => "no_snapshot",
             Trouble::WrongClock => "wrong_clock",
             Trouble::CertificateEnds => "certificate_expires",
+            Trouble::KeyMemory => "key_memory",
             Trouble::Trial => "trial",
             Trouble::Other => "other",
         }

@@ -366,6 +366,7 @@ async fn open(service: Erased, parts: Parts, config: Arc<Config>) -> Result<Unty
         node.life.tasks.add(task);
     }
     node.watch_room();
+    node.watch_key_memory(&config);
     node.watch_history(metadata, &config);
     node.watch_files(&mended.unwrap_or_default());
     Ok(node)

@@ -17,6 +17,7 @@ mod cut;
 mod stores;
 mod receipts;
 mod room;
+mod key_memory;
 mod endpoint;
 mod router;
 mod parts;

@@ -10,13 +10,14 @@
 //! if the member answers only there ([`Peers::look_for`]).
 //!
 //! [`cluster`] checks whether another node belongs to this cluster. [`metadata`] holds the facts that this node stores outside its log.
-//! [`liveness`] says which nodes run, and [`pace`] how long to wait for them. [`shortage`] says which lack room,
+//! [`liveness`] says which nodes run, and [`pace`] how long to wait for them. [`shortage`] says which lack room, [`key_memory`] which lack memory for keys,
 //! [`zones`] where they are, and [`preference`] in which zone they want their leaders.
 //! [`shares`] and [`pipeline`] hold the limits that the groups of a name have in common.
 //!
 //! The memberships of a node's further groups contain no addresses. These groups use the addresses and connections of the first group.
 
 pub(crate) mod cluster;
+pub(crate) mod key_memory;
 pub(crate) mod liveness;
 pub(crate) mod metadata;
 pub(crate) mod trial;
@@ -35,6 +36,7 @@ use crate::collections::SmallMap;
 use crate::format::directory::is_on_disk;
 use crate::format::identity::{GroupId, Identity, Membership, NodeId, RaftId};
 use crate::peers::cluster::Cluster;
+use crate::peers::key_memory::KeyMemory;
 use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
 use crate::peers::pace::Pace;
@@ -66,6 +68,7 @@ pub(crate) struct Peers {
     shares: Arc<Shares>,
     pub(crate) pace: Arc<Pace>,
     pub(crate) shortages: Arc<Shortages>,
+    pub(crate) key_memory: Arc<KeyMemory>,
 }
 
 /// The things that a further group shares with the rest of its node.
@@ -120,6 +123,7 @@ impl Peers {
             shares: NodeShares::new(u64::MAX).of_lone_group(),
             pace: Arc::default(),
             shortages: Arc::new(Shortages::new(Room::new(None))),
+            key_memory: Arc::default(),
         }
     }
 
@@ -149,6 +153,7 @@ impl Peers {
             shares,
             pace: self.pace.clone(),
             shortages: self.shortages.clone(),
+            key_memory: self.key_memory.clone(),
             ..peers
         }
     }

@@ -1,7 +1,7 @@
 //! A new leader begins with a copy of the replica's state. The replica makes this copy when it applies the leader's barrier.
 
-use std::sync::Mutex;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 
 use super::{AppliedState, lock};
 use crate::format::fence::{FenceState, Token};
@@ -10,7 +10,7 @@ use crate::monitoring::StateCopy;
 use crate::ports::runtime::Instant;
 use crate::service::machine::{Machine, WorkingCopy};
 use crate::service::panics::contain;
-use crate::session::Sessions;
+use crate::session::{SessionTable, Sessions};
 
 /// The state that a new leader begins with. The replica made this copy when it applied the leader's barrier.
 pub(crate) struct LeaderStart {
@@ -22,6 +22,9 @@ pub(crate) struct LeaderStart {
     pub(crate) version_entry: VersionEntry,
     /// The sessions. The leader uses the sessions to recognize duplicate commands.
     pub(crate) sessions: Sessions,
+    /// The replica's own table, which has the keys, and the log index that it has [reached](SessionTable::reached) at the barrier.
+    pub(crate) applied: Arc<Mutex<SessionTable>>,
+    pub(crate) reached: u64,
     /// A copy of the service's state. Only the leader of a primary-backup service gets this copy.
     pub(crate) copy: Option<Box<dyn WorkingCopy>>,
 }
@@ -74,7 +77,9 @@ pub(super) fn begin(
     if !applying.awaited.is(token) {
         return;
     }
-    let sessions = lock(&applying.sessions).sessions().clone();
+    let applied = applying.sessions.clone();
+    let sessions = lock(&applied).sessions().clone();
+    let reached = lock(&applied).reached();
     applying.is_cloning.store(true, Ordering::SeqCst);
     let began = Instant::now();
     let copy = contain(|| machine.working_copy());
@@ -83,7 +88,7 @@ pub(super) fn begin(
     }
     applying.is_cloning.store(false, Ordering::SeqCst);
     match copy {
-        Ok(copy) => applying.awaited.keep(LeaderStart { token, numbering, version_entry, sessions, copy }),
+        Ok(copy) => applying.awaited.keep(LeaderStart { token, numbering, version_entry, sessions, applied, reached, copy }),
         Err(panic) => {
             crate::throttled!(
                 error, %panic,

@@ -25,7 +25,7 @@ use crate::format::codec::{Bincode, Codec, CodecError};
 use crate::format::entry::{Entry, EntryKind};
 use crate::format::fence::{FenceState, count};
 use crate::format::identity::ClusterId;
-use crate::format::record::{Number, RECORD_HEADER_BYTES, RecordRef, records_in};
+use crate::format::record::{Number, RecordRef, records_in};
 use crate::format::reply::push_reply;
 use crate::format::versions::{VersionEntry, Versions, unsupported_reason};
 use crate::planted::{self, Bug};
@@ -210,7 +210,7 @@ impl Interpreter {
             .map_err(|error| {
                 Fault::Inconsistent(format!("invalid records in entry {}: {error}", entry.id()))
             })?;
-        self.rest_bytes -= RECORD_HEADER_BYTES + record.payload.len();
+        self.rest_bytes -= record.encoded_bytes();
         self.index += 1;
         self.check_end(entry)?;
         Ok(record)

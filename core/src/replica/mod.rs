@@ -61,12 +61,13 @@ use crate::format::entry::EntryId;
 use crate::format::fence::{FenceState, Token};
 use crate::format::identity::{ClusterId, GroupId, Identity, Membership};
 use crate::format::link::{LinkCursor, LinkId};
+use crate::format::note::Note;
 use crate::format::record::Number;
 use crate::format::versions::{VersionEntry, Versions};
 use crate::monitoring::Telemetry;
 use crate::monitoring::metrics::Labels;
 use crate::ports::runtime::lock;
-use crate::ports::runtime::{self, Worker};
+use crate::ports::runtime::{self, Instant, Worker};
 use crate::replica::progress::Progress;
 use crate::replica::stop::Stop;
 use crate::service::Model;
@@ -120,7 +121,7 @@ struct AppliedState {
     reached: AtomicU64,
     /// The log time of the last applied record.
     reached_time: AtomicU64,
-    sessions: Mutex<SessionTable>,
+    sessions: Arc<Mutex<SessionTable>>,
     /// A copy of the drain in `sessions`, so that queries need not wait for their lock.
     drain: Mutex<Drain>,
     awaited: AwaitedBarrier,
@@ -158,7 +159,7 @@ impl AppliedState {
             position: Mutex::default(),
             reached: AtomicU64::new(0),
             reached_time: AtomicU64::new(0),
-            sessions: Mutex::default(),
+            sessions: Arc::default(),
             drain: Mutex::default(),
             awaited: AwaitedBarrier::default(),
             next_wake: NextWake::default(),
@@ -252,6 +253,8 @@ pub(crate) struct Replica {
     applied: Progress,
     applied_index: Progress,
     reached: Progress,
+    /// The log time of the last applied entry, and since when the replica has it.
+    seen: Mutex<Option<(u64, Instant)>>,
     growth: Growth,
     snapshot_index: AtomicU64,
     /// Whether consensus is applying the log as a part of its start.
@@ -296,6 +299,7 @@ impl Replica {
             applied: Progress::default(),
             applied_index: Progress::default(),
             reached: Progress::default(),
+            seen: Mutex::default(),
             growth: Growth::new(policy),
             snapshot_index: AtomicU64::new(0),
             is_starting: AtomicBool::new(false),
@@ -390,8 +394,13 @@ impl Replica {
     }
 
     /// The stored result for a duplicate command.
-    pub(crate) fn kept(&self, number: Number) -> Kept {
-        lock(&self.applying.sessions).kept(number)
+    pub(crate) fn kept(&self, number: Number, note: Option<Note>) -> Kept {
+        lock(&self.applying.sessions).kept(number, note)
+    }
+
+    /// A moment at which the log had surely come to this log time, which the replica has applied.
+    pub(crate) fn has_seen(&self, time: u64) -> Instant {
+        lock(&self.seen).filter(|(seen, _)| *seen >= time).map_or_else(Instant::now, |(_, since)| since)
     }
 
     /// Requests a [`LeaderStart`]. The replica makes the [`LeaderStart`] when it applies the barrier with this token. The new request
@@ -545,10 +554,15 @@ impl Replica {
 
     /// Wakes the tasks that wait for an entry or record that is now applied.
     fn publish(&self) {
-        let (last, index) = {
+        let (last, FenceState { last_index: index, time, .. }) = {
             let position = lock(&self.applying.position);
-            (position.last, position.numbering.last_index)
+            (position.last, position.numbering)
         };
+        let mut seen = lock(&self.seen);
+        if seen.is_none_or(|(seen, _)| seen != time) {
+            *seen = Some((time, Instant::now()));
+        }
+        drop(seen);
         if let Some(last) = last {
             self.applied.reach(last.raft_index);
         }

@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::lock;
 use crate::format::link::LinkId;
+use crate::format::note::Note;
 use crate::format::once::Once;
 use crate::format::record::Number;
 use crate::format::reply::MESSAGE_REPLY_BYTES_MAX;
@@ -36,15 +37,21 @@ pub(super) struct ReplyCollector {
     is_open: bool,
     /// For each command in the current group: the number of the command, and the position in `batch` at which its reply ends.
     group: Vec<(Number, usize)>,
+    /// The notes of these commands, each with the position of its command in the group.
+    notes: Vec<(usize, Note)>,
 }
 
 impl ReplyCollector {
     pub(super) fn new(is_awaited: bool, when_full: WhenFull) -> Self {
-        ReplyCollector { when_full, batch: BytesMut::new(), kept: 0, is_open: is_awaited, group: Vec::new() }
+        ReplyCollector { when_full, batch: BytesMut::new(), kept: 0, is_open: is_awaited, group: Vec::new(), notes: Vec::new() }
     }
 
     /// Called after the reply to this command was appended to `batch`.
-    pub(super) fn push(&mut self, number: Number) {
+    #[inline]
+    pub(super) fn push(&mut self, number: Number, note: Option<Note>) {
+        if let Some(note) = note {
+            self.notes.push((self.group.len(), note));
+        }
         self.group.push((number, self.batch.len()));
     }
 
@@ -67,16 +74,22 @@ impl ReplyCollector {
     pub(super) fn enter(&mut self, sessions: &Mutex<SessionTable>, next: u64, time: u64) {
         let mut sessions = lock(sessions);
         sessions.advance(session_time(time));
-        let (mut start, mut index) = (self.kept, next - self.group.len() as u64);
+        let first = next - self.group.len() as u64;
+        let mut notes = self.notes.iter().map(|(position, note)| (first + *position as u64, *note)).peekable();
+        let (mut start, mut index) = (self.kept, first);
         for range in self.group.chunk_by(|earlier, later| later.0.continues(earlier.0)) {
             let (last, end) = range[range.len() - 1];
             let is_whole = range.len() > 1
                 && sessions.takes_range(last.session, range.len(), end - start, self.when_full);
             for part in range.chunks(if is_whole { range.len() } else { 1 }) {
-                self.keep(&mut sessions, part, start, index, time);
+                // A note means nothing to the commands of a whole range.
+                let note = std::iter::from_fn(|| notes.next_if(|(of, _)| *of <= index)).last().filter(|(of, _)| *of == index);
+                self.keep(&mut sessions, (part, note.map(|(_, note)| note)), start, index, time);
                 (start, index) = (part[part.len() - 1].1, index + part.len() as u64);
             }
         }
+        sessions.reach(next - 1, session_time(time));
+        self.notes.clear();
         for (_, end) in self.group.drain(..) {
             self.is_open &= end <= MESSAGE_REPLY_BYTES_MAX;
             if self.is_open {
@@ -90,7 +103,7 @@ impl ReplyCollector {
     fn keep(
         &self,
         sessions: &mut SessionTable,
-        range: &[(Number, usize)],
+        (range, note): (&[(Number, usize)], Option<Note>),
         mut start: usize,
         index: u64,
         time: u64,
@@ -107,13 +120,9 @@ impl ReplyCollector {
             );
             return sessions.links_mut().enter(link, first);
         }
-        if let Some(key) = Once::of(first) {
-            let admission = sessions.keep_once(key, time, index, &self.batch[start..range[0].1]);
-            return assert_eq!(
-                admission,
-                Admission::New,
-                "a leader wrongly admitted the key at log index {index}"
-            );
+        if let Some(key) = Once::of(first, note) {
+            let is_new = sessions.keep_once(&key, index, &self.batch[start..range[0].1]);
+            return assert!(is_new, "a leader wrongly admitted the key at log index {index}");
         }
         let admission = sessions.admit(first, self.when_full);
         assert!(
@@ -124,6 +133,9 @@ impl ReplyCollector {
         );
         let replies = range.iter().map(|(_, end)| &self.batch[std::mem::replace(&mut start, *end)..*end]);
         sessions.keep_range(last, time, index, replies, self.when_full);
+        if let Some(Note::Request(request)) = note {
+            sessions.bind(first, request);
+        }
     }
 
     /// Returns the replies for the callers. If not all replies fit into one message, returns only the first ones.
@@ -160,7 +172,7 @@ mod tests {
                     session: 1,
                     sequence,
                     window: sequence as u16 - if sequence < 8 { 1 } else { 4 },
-                });
+                }, None);
                 if sequence % group == 0 {
                     replies.enter(&sessions, 100 + sequence, 5);
                 }
@@ -189,7 +201,7 @@ mod tests {
             let mut replies = ReplyCollector::new(is_awaited, WhenFull::Refuse);
             for index in 1..=200 {
                 push_reply(&mut replies.batch, Ok(&reply));
-                replies.push(Number::NONE);
+                replies.push(Number::NONE, None);
                 if replies.is_group_full() {
                     replies.enter(&sessions, index + 1, 0);
                 }

@@ -193,7 +193,8 @@ impl AppliedState {
         let meta = file.meta().clone();
         or_halt(check_versions(meta.version_entry.versions, machine));
         let mut input = file.open()?;
-        let sessions = read_sessions(&meta, &mut *input)?;
+        let mut sessions = read_sessions(&meta, &mut *input)?;
+        sessions.reach(meta.numbering.last_index, meta.numbering.time);
         let verdicts = verdicts_in(&sessions.skips)?;
         match contain(|| machine.restore(meta.service_version(), &mut *input)) {
             Ok(Err(_)) if machine.store().is_none() && !matches!(contents_of(file)?, Contents::State) => {

@@ -21,7 +21,7 @@ pub use directory::{add_name, read_directory, regroup, write_directory};
 pub use state::{StateKind, kind_of, kind_of_service, write_state};
 
 use crate::format::codec::CodecError;
-use crate::format::fence::{FenceState, Token};
+use crate::format::fence::Token;
 use crate::format::identity::GroupId;
 use crate::format::reply::{Reply, replies};
 use crate::format::versions::{DRAIN_VERSION, Versions};
@@ -45,8 +45,6 @@ pub enum Share {
     Keys(OwnedKeys),
     /// Only the replies to earlier commands. It is the first group, whose service has moved, and refuses all else.
     Vacated,
-    /// Nothing: it is a new group with an empty log.
-    Nothing,
 }
 
 /// Writes the snapshot of the child `group` into `store`. A state on disk is built in `folders`. The error is a
@@ -61,7 +59,8 @@ pub fn write_child(
     let old = parent.meta();
     let mut sessions = read_sessions(old, &mut *parent.open().map_err(as_text)?).map_err(as_text)?;
     let mut meta = SnapshotMeta { group, ..old.clone() };
-    meta.version_entry.versions = Versions { library: DRAIN_VERSION, service: service.0.version() };
+    let library = old.version_entry.versions.library.max(DRAIN_VERSION);
+    meta.version_entry.versions = Versions { library, service: service.0.version() };
     meta.version_entry.hold = None;
     match share {
         Share::All => {}
@@ -75,10 +74,6 @@ pub fn write_child(
             end_positions(&mut meta);
             *sessions.links_mut() = Links::default();
             sessions.drain_mut().is_vacated = true;
-        }
-        Share::Nothing => {
-            meta = empty_like(&meta);
-            sessions = SessionTable::default();
         }
     }
     sessions.apply_versions(meta.version_entry, meta.version_entry);
@@ -111,13 +106,6 @@ pub fn write_child(
 fn end_positions(meta: &mut SnapshotMeta) {
     meta.numbering.token = Token::default();
     meta.numbering.time += 1;
-}
-
-/// Describes a group without records, in the same cluster.
-fn empty_like(meta: &SnapshotMeta) -> SnapshotMeta {
-    let FenceState { term, time, .. } = meta.numbering;
-    let numbering = FenceState { term, time, ..FenceState::default() };
-    SnapshotMeta { numbering, sessions_bytes: 0, ..meta.clone() }
 }
 
 /// A retry gets the bytes that the old service has stored.

@@ -1,4 +1,4 @@
-//! The name of the session that holds the [key of a batch](crate::client::BatchKey).
+//! The name of the session that holds the [key of a batch](crate::client::BatchKey), before version 9 of the library's rules.
 //!
 //! It is a fixed prefix, a hash of the key, and a hash of the request. The replicas treat it like any other session's name. Only a leader
 //! looks inside, and refuses the same key with another request. Stored keys depend on this form, so never change it.
@@ -27,6 +27,16 @@ pub(super) fn key_part(name: &str) -> Option<&str> {
     name.get(..MARK.len() + KEY_DIGITS).filter(|_| is_of_batch)
 }
 
+/// The first 32 bits of the key's hash in this name. `None` for the name of a numbered key.
+pub(crate) fn prefix_of(name: &str) -> Option<u32> {
+    u32::from_str_radix(key_part(name)?.get(MARK.len()..MARK.len() + 8)?, 16).ok()
+}
+
+/// The beginning of the names with this [prefix](prefix_of).
+pub(super) fn start_of(prefix: u32) -> String {
+    format!("{MARK}{prefix:08x}")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -36,6 +46,7 @@ mod tests {
         let name = of("abc", b"");
         assert_eq!(name, "\nbatch ba7816bf8f01cfea414140de5dae2223e3b0c44298fc1c14");
         assert_eq!(key_part(&name), Some(&name[..39]));
+        assert_eq!(prefix_of(&name).map(start_of).as_deref(), Some(&name[..15]));
         assert_eq!([key_part(&name[..54]), key_part(&"x".repeat(55))], [None, None]);
     }
 }

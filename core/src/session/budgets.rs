@@ -9,8 +9,8 @@ use super::{KEY_BYTES_MAX, Number, ONCE_KEYS_MAX, REPLY_BYTES_MAX};
 /// The budget for replies has at least this many bytes for each key.
 const REPLY_BYTES_PER_KEY: u64 = 32;
 
-/// A key with a short reply takes at most this much memory.
-const MEMORY_BYTES_PER_KEY: u64 = 100;
+/// A key with a reply of 8 bytes takes at most this much memory.
+const MEMORY_BYTES_PER_KEY: u64 = 48;
 
 /// The highest budgets. A budget never falls, so a number that can only be a mistake is refused.
 const KEYS_LIMIT: u64 = 1 << 30;
@@ -22,9 +22,10 @@ const BYTES_LIMIT: u64 = 1 << 40;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct KeyBudgets {
-    /// The number of [plain and timed keys](crate::client::OnceKey). Beyond it, new keys are refused.
+    /// [Keys](crate::client::OnceKey) need no budget, because they share a part of each node's memory. But if this is above its default,
+    /// the group takes this many even when that part is full. Before version 9 of the library's rules, it refuses all further ones.
     pub keys: u64,
-    /// The total size of the replies to these keys. Beyond it, the keys that end first lose their replies.
+    /// If this is above its default, the group keeps replies of this total size for these keys even when memory is short.
     /// A group keeps this budget at 32 bytes or more for each key.
     pub reply_bytes: u64,
     /// The estimated memory of [numbered keys](crate::client::Key). Beyond it, new names are refused.
@@ -57,8 +58,8 @@ impl KeyBudgets {
         KeyBudgets::default().raised_to(KeyBudgets::default().with_keys(keys))
     }
 
-    /// The memory that one replica needs when [`KeyBudgets::keys`] is used up, if no reply has more than 14 encoded bytes. A
-    /// longer reply adds its own size and about 70 bytes, for as long as it fits into [`KeyBudgets::reply_bytes`].
+    /// The memory that one replica needs when [`KeyBudgets::keys`] is used up, if no reply has more than 8 encoded bytes. A
+    /// longer reply adds its further bytes.
     pub fn key_memory_bytes(self) -> u64 {
         self.keys.saturating_mul(MEMORY_BYTES_PER_KEY)
     }
@@ -85,6 +86,16 @@ impl KeyBudgets {
     #[must_use]
     pub fn with_session_reply_bytes(self, session_reply_bytes: u64) -> Self {
         KeyBudgets { session_reply_bytes, ..self }
+    }
+
+    /// The number of keys that the group takes however short memory is.
+    pub(crate) fn assured_keys(self) -> u64 {
+        if self.keys > KeyBudgets::default().keys { self.keys } else { 0 }
+    }
+
+    /// The size of the replies that the group keeps however short memory is.
+    pub(crate) fn assured_reply_bytes(self) -> u64 {
+        if self.reply_bytes > KeyBudgets::default().reply_bytes { self.reply_bytes } else { 0 }
     }
 
     /// Checks an operator's wish. The error is a sentence.
@@ -131,9 +142,9 @@ impl KeyBudgets {
 pub struct KeyUsage {
     /// The budgets in force.
     pub budgets: KeyBudgets,
-    /// The used part of [`KeyBudgets::keys`].
+    /// The number of [keys](crate::client::OnceKey). It includes those that have expired in the last 16 seconds.
     pub keys: u64,
-    /// The used part of [`KeyBudgets::reply_bytes`].
+    /// The size of their replies.
     pub reply_bytes: u64,
     /// The used part of [`KeyBudgets::name_bytes`].
     pub name_bytes: u64,

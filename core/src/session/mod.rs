@@ -25,9 +25,9 @@
 //!   over many connections.
 //! - Each command also carries a lower limit ([`Number::lowest`]). The client no longer needs replies to commands below this limit. The
 //!   session drops these replies, and refuses these commands for ever.
-//! - Each session has an expiry time, measured in log time. If no client uses the session for this time, the session expires. When the
-//!   replicas apply the first entry whose log time is after the expiry, they remove the session. A session that has a name or a command is
-//!   never removed before it expires.
+//! - Each session has an expiry time. If no client uses the session for this time, the session expires. When the replicas apply the first
+//!   entry after the expiry, they remove the session. From version 9 on, a jump of log time does not count, and a client that is dropped
+//!   closes its session. Otherwise a session that has a name or a command is never removed before it expires.
 //! - When the memory for sessions is full, the cluster refuses new sessions, and the error names this reason. Sessions with a name have a
 //!   separate memory limit, [`KEY_BYTES_MAX`]. So even if callers use very many names, clients can still open sessions without a name. The
 //!   maximum number of sessions without a name is [`CLIENTS_MAX`]. When the maximum is reached, a new session replaces a session that has
@@ -67,6 +67,7 @@ use crate::format::record::Number;
 
 pub use budgets::{KeyBudgets, KeyUsage};
 pub(crate) use links::Links;
+pub(crate) use once::{Aging, KeptBatch, Known};
 pub(crate) use rules::{Admission, Sessions, WhenFull};
 pub(crate) use table::{Kept, SessionTable};
 
@@ -80,7 +81,7 @@ pub const COMMANDS_MAX: usize = 1 << 20;
 /// allows about 370,000 sessions, if each session has a name of 36 bytes and one command.
 pub const KEY_BYTES_MAX: usize = 256 << 20;
 
-/// Default budget for the number of [plain and timed keys](crate::client::OnceKey) that a group remembers at a time.
+/// Default budget for the number of [keys](crate::client::OnceKey) in a group, before version 9 of the library's rules.
 pub const ONCE_KEYS_MAX: usize = 1 << 20;
 
 /// Estimated memory for one session with a name, in bytes. This estimate does not include the name itself, which is stored twice.

@@ -6,11 +6,10 @@ use std::hash::Hasher;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::format::drain::Drain;
-use crate::format::once::Once;
 use crate::format::versions::VersionEntry;
 use crate::planted::{self, Bug};
 
-use super::once::OnceKeys;
+use super::once::Aging;
 use super::shared_map::{SharedMap, SharedSet};
 use super::{
     CLIENTS_MAX, COMMANDS_MAX, GONE_NAMES_MAX, KEY_BYTES, KEY_COMMAND_BYTES, KeyBudgets, Links, Number,
@@ -65,7 +64,7 @@ struct Session {
     order: Order,
     /// Expiry time in nanoseconds.
     expiry: u64,
-    /// Log time of the session's last use.
+    /// Seen time of the session's last use.
     used: u64,
     /// The client no longer needs replies to commands with a lower sequence number.
     lowest: u64,
@@ -76,7 +75,7 @@ struct Session {
 }
 
 impl Session {
-    /// The log time at which the session expires, unless a client uses the session earlier.
+    /// The seen time at which the session expires, unless a client uses the session earlier.
     fn expires(&self) -> u64 {
         self.used.saturating_add(self.expiry)
     }
@@ -139,10 +138,7 @@ pub(crate) struct Sessions {
     /// A snapshot has these after the sessions, if its version allows links.
     #[serde(skip)]
     pub(crate) links: Links,
-    /// A snapshot has the next two after the links, if its version allows them.
-    #[serde(skip)]
-    pub(crate) once: OnceKeys,
-    /// The last number of the names in `gone`. `None` before version 4.
+    /// The last number of the names in `gone`. `None` before version 4. A snapshot has them after the links.
     #[serde(skip)]
     pub(super) last_numbers: Option<SharedMap<String, u64>>,
     /// A snapshot has these in a section.
@@ -151,6 +147,9 @@ pub(crate) struct Sessions {
     /// This has a section, too.
     #[serde(skip)]
     pub(crate) drain: Drain,
+    /// And so has this.
+    #[serde(skip)]
+    pub(crate) aging: Aging,
 }
 
 /// Total length of the names, and total number of remembered commands, in all sessions with a name. These totals are computed from the
@@ -172,6 +171,15 @@ impl Sessions {
         let Some(key) = batch_name::key_part(name) else { return false };
         !self.names.contains_key(name)
             && self.names.iter_from(&key.to_owned()).next().is_some_and(|(other, _)| other.starts_with(key))
+    }
+
+    /// Whether a session may hold the batch whose name begins like this. Only the leader asks.
+    pub(crate) fn may_hold_batch(&self, name_prefix: u32) -> bool {
+        if self.names.len() == 0 {
+            return false;
+        }
+        let start = batch_name::start_of(name_prefix);
+        self.names.iter_from(&start).next().is_some_and(|(name, _)| name.starts_with(&start))
     }
 
     /// Number of open sessions.
@@ -221,6 +229,7 @@ impl Sessions {
 
     /// Advances log time, and removes the sessions that have expired. Returns their ids.
     pub(crate) fn advance(&mut self, time: u64) -> Vec<u64> {
+        let time = self.aging.seen(time);
         let mut expired = Vec::new();
         while let Some((expires, session)) = self.expiries.first_key().copied() {
             if expires >= time {
@@ -241,6 +250,7 @@ impl Sessions {
         time: u64,
         when_full: WhenFull,
     ) -> (Opened, Option<u64>) {
+        let time = self.aging.seen(time);
         if !opening.name.is_empty() {
             if let Some(session) = self.names.get(&opening.name).copied() {
                 crate::sometimes!("a session is found again by its name");
@@ -300,6 +310,16 @@ impl Sessions {
         (Opened::Session(self.last_id), evicted)
     }
 
+    /// Ends a session whose client has left. A name belongs to no client, so its session stays. Returns whether the session has ended.
+    pub(crate) fn close(&mut self, session: u64) -> bool {
+        let is_closed = self.live.get(&session).is_some_and(|session| session.name.is_empty());
+        if is_closed {
+            crate::sometimes!("a session is closed");
+            self.end(session);
+        }
+        is_closed
+    }
+
     fn has_room_for(&self, opening: &Opening) -> bool {
         if opening.name.is_empty() {
             return self.live.len() - self.names.len() < CLIENTS_MAX;
@@ -309,11 +329,6 @@ impl Sessions {
 
     fn names_have_room(&self, bytes: usize) -> bool {
         (self.key_bytes() + bytes) as u64 <= self.budgets.name_bytes
-    }
-
-    /// Decides whether a command with a plain or timed key may enter the log at log time `time`.
-    pub(crate) fn admit_once(&self, key: Once, time: u64) -> Admission {
-        self.once.admit(key, time, self.budgets.keys)
     }
 
     /// Memory that sessions with a name take, in bytes.
@@ -374,7 +389,7 @@ impl Sessions {
         {
             self.unused.remove(&(session.used, number.session));
         }
-        self.touch(number.session, time);
+        self.touch(number.session, self.aging.seen(time));
         let session = self.live.get_mut(&number.session).expect("a command enters an open session");
         let before = session.held();
         session.last = session.last.max(number.sequence);

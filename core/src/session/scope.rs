@@ -98,11 +98,11 @@ mod tests {
     #[test]
     fn a_scoped_key_keeps_its_kind_and_its_time() {
         for is_timed in [false, true] {
-            let number = Once::number("invoice", is_timed, 70_000);
+            let (number, _) = Once::number("invoice", is_timed, 70_000);
             let [ada, bob] =
-                ["ada", "bob"].map(|caller| Once::of(KeyScope::new(caller).once(number)).unwrap());
+                ["ada", "bob"].map(|caller| Once::of(KeyScope::new(caller).once(number), None).unwrap());
             assert_ne!(ada.id, bob.id);
-            assert_eq!((ada.is_timed, ada.seconds), (is_timed, 70_000));
+            assert_eq!((Once::is_timed(ada.id), ada.seconds), (is_timed, 70_000));
         }
         assert_eq!(KeyScope::new("client/ada").name("web"), "c768b007116946ba1e2d20c385676905");
     }

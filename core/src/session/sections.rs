@@ -17,6 +17,12 @@ pub(super) enum Section {
     Budgets = 3,
     /// The drain, if there ever was one.
     Drain = 4,
+    /// One block of keys. From version 9 on, such sections take the place of [`Section::Keys`].
+    KeyBlock = 5,
+    /// How far keys and sessions have aged, unless that is just log time.
+    Aging = 6,
+    /// The requests to which numbered keys are bound.
+    Requests = 7,
 }
 
 impl Section {
@@ -36,6 +42,9 @@ impl Section {
             Some(2) => Section::Keys,
             Some(3) => Section::Budgets,
             Some(4) => Section::Drain,
+            Some(5) => Section::KeyBlock,
+            Some(6) => Section::Aging,
+            Some(7) => Section::Requests,
             Some(tag) => {
                 let text = format!("the snapshot's sessions end with the unknown section {tag}");
                 return Err(io::Error::new(io::ErrorKind::InvalidData, text));

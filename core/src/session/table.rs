@@ -8,10 +8,12 @@ use serde::{Deserialize, Serialize};
 use crate::format::codec::{self, Bincode, Codec};
 use crate::format::drain::Drain;
 use crate::format::fence::Token;
+use crate::format::note::Note;
 use crate::format::once::Once;
 use crate::format::versions::{VersionEntry, Versions};
+use crate::planted::{self, Bug};
 
-use super::once::{OnceKeys, OnceReplies, encoding};
+use super::once::{Aging, KeptBatch, OnceKeys, encoding};
 use super::replies::{KeptReply, Replies, ReplyBytes};
 use super::rules::SessionUpdate;
 use super::sections::Section;
@@ -20,6 +22,9 @@ use super::{
     Admission, COMMANDS_MAX, KeyBudgets, KeyUsage, Links, Number, Opened, Opening, Sessions, WhenFull,
 };
 
+/// [`SessionTable::tidy_keys`] looks at this many entries of the keys' index, which takes about a millisecond.
+const TIDIED_ENTRIES: usize = 8192;
+
 /// The stored result for a duplicate command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Kept {
@@ -27,6 +32,10 @@ pub(crate) enum Kept {
     Reply(u64, Bytes),
     /// The reply was dropped. This variant holds the command's log index, or 0 if the log index was also dropped.
     Index(u64),
+    /// The results of all items of the command's batch.
+    Batch(KeptBatch),
+    /// The command under this key was another one.
+    OtherRequest,
     /// Nothing is stored. The command was never applied, its client no longer waits for it, or the session has expired.
     Nothing,
 }
@@ -42,7 +51,12 @@ pub(crate) struct SessionTable {
     #[serde(skip)]
     count: Count,
     #[serde(skip)]
-    once_replies: OnceReplies,
+    once: OnceKeys,
+    /// The hash of the request of each numbered key that is bound, by its session and its number.
+    #[serde(skip)]
+    requests: SharedMap<(u64, u64), u32>,
+    #[serde(skip)]
+    reached: Reached,
     /// The encoded list of skipped records. A snapshot has it at every version, unless it is empty.
     #[serde(skip)]
     pub(crate) skips: Vec<u8>,
@@ -61,10 +75,38 @@ impl PartialEq for Count {
 
 impl Eq for Count {}
 
+/// The table has all commands up to this log index. Snapshots do not contain it either.
+#[derive(Clone, Copy, Debug, Default)]
+struct Reached(u64);
+
+impl PartialEq for Reached {
+    fn eq(&self, _: &Reached) -> bool {
+        true
+    }
+}
+
+impl Eq for Reached {}
+
 impl SessionTable {
     /// The part that decides whether a command may enter the log. The leader copies this part to create its working copy.
     pub(crate) fn sessions(&self) -> &Sessions {
         &self.sessions
+    }
+
+    pub(crate) fn keys(&self) -> &OnceKeys {
+        &self.once
+    }
+
+    /// A log index up to which the table has all commands. It falls if the replica goes back to a snapshot.
+    pub(crate) fn reached(&self) -> u64 {
+        self.reached.0
+    }
+
+    /// Notes that the table has all commands up to this log index, whose entry has this log time.
+    #[inline]
+    pub(crate) fn reach(&mut self, index: u64, time: u64) {
+        self.reached = Reached(index);
+        self.once.advance(self.sessions.aging.at(time));
     }
 
     pub(crate) fn links_mut(&mut self) -> &mut Links {
@@ -79,7 +121,7 @@ impl SessionTable {
     pub(crate) fn stored_replies(&self) -> impl Iterator<Item = Bytes> {
         let of_sessions = self.replies.iter().flat_map(|(_, replies)| replies.iter());
         let of_sessions = of_sessions.filter_map(|reply| reply.bytes.as_ref().map(ReplyBytes::to_bytes));
-        of_sessions.chain(self.once_replies.all().map(Bytes::from))
+        of_sessions.chain(self.once.replies().map(Bytes::from))
     }
 
     /// Applies a record with new budgets.
@@ -87,26 +129,35 @@ impl SessionTable {
         self.sessions.budgets = budgets;
     }
 
+    /// Applies a record with a new aging. [`SessionTable::advance`] must follow.
+    pub(crate) fn set_aging(&mut self, aging: Aging) {
+        self.sessions.aging = aging;
+    }
+
+    /// Drops at least `reply_bytes` of the keys' oldest replies, and frees some memory of forgotten keys.
+    pub(crate) fn tidy_keys(&mut self, reply_bytes: u64) {
+        self.once.drop_replies(reply_bytes);
+        self.once.sweep(TIDIED_ENTRIES);
+    }
+
     pub(crate) fn usage(&self) -> KeyUsage {
         KeyUsage {
             budgets: self.sessions.budgets,
-            keys: self.sessions.once.count(),
-            reply_bytes: self.once_replies.bytes(),
+            keys: self.once.count(),
+            reply_bytes: self.once.reply_bytes(),
             name_bytes: self.sessions.key_bytes() as u64,
             session_reply_bytes: self.bytes as u64,
         }
     }
 
-    /// Drops what [`SessionTable::write`] does not need. New keys would soon copy all of that part, if it stayed
-    /// shared with the replica.
-    pub(crate) fn only_for_writing(mut self) -> Self {
-        self.sessions.once = OnceKeys::default();
-        self
+    /// Drops what [`SessionTable::write`] does not need.
+    pub(crate) fn only_for_writing(self) -> Self {
+        SessionTable { once: self.once.only_for_writing(), ..self }
     }
 
     /// Writes the parts of the table that these versions allow.
     pub(crate) fn write(&self, versions: Versions, out: &mut dyn Write) -> io::Result<()> {
-        let Sessions { links, last_numbers, budgets, drain, .. } = &self.sessions;
+        let Sessions { links, last_numbers, budgets, drain, aging, .. } = &self.sessions;
         if !versions.allow_links() && self.is_untouched() && self.skips.is_empty() {
             return Ok(());
         }
@@ -116,12 +167,15 @@ impl SessionTable {
         }
         if versions.allow_key_budgets() {
             codec::write_to(last_numbers, out)?;
-            encoding::write_sections(&self.once_replies, out)?;
+            match versions.allow_notes() {
+                true => encoding::write_blocks(&self.once, out)?,
+                false => encoding::write_sections(&self.once, out)?,
+            }
             if *budgets != KeyBudgets::default() {
                 Section::Budgets.write(&budgets.encode(), out)?;
             }
         } else if versions.allow_once_keys() {
-            encoding::write_lists(&self.once_replies, out)?;
+            encoding::write_lists(&self.once, out)?;
             codec::write_to(last_numbers, out)?;
         }
         if !self.skips.is_empty() {
@@ -130,16 +184,20 @@ impl SessionTable {
         if *drain != Drain::default() {
             Section::Drain.write(&Bincode::encode(drain).map_err(io::Error::other)?, out)?;
         }
+        if *aging != Aging::default() && !planted::is(Bug::SnapshotWithoutEviction) {
+            Section::Aging.write(&Bincode::encode(aging).map_err(io::Error::other)?, out)?;
+        }
+        if self.requests.len() > 0 {
+            Section::Requests.write(&Bincode::encode(&self.requests).map_err(io::Error::other)?, out)?;
+        }
         Ok(())
     }
 
     /// Reads the result of [`SessionTable::write`]. `input` must end with it.
     pub(crate) fn read(versions: Versions, input: &mut dyn Read) -> io::Result<SessionTable> {
-        let mut replies = OnceReplies::default();
-        let mut table = SessionTable::read_apart(versions, input, Some(&mut replies))?;
-        table.sessions.once = replies.keys();
-        table.once_replies = replies;
-        Ok(table)
+        let mut keys = encoding::Reader::default();
+        let table = SessionTable::read_apart(versions, input, Some(&mut keys))?;
+        Ok(SessionTable { once: keys.finish(), ..table })
     }
 
     /// Like [`SessionTable::read`], but only checks the plain and timed keys, which may take much memory.
@@ -151,7 +209,7 @@ impl SessionTable {
     fn read_apart(
         versions: Versions,
         input: &mut dyn Read,
-        mut keys: Option<&mut OnceReplies>,
+        mut keys: Option<&mut encoding::Reader>,
     ) -> io::Result<SessionTable> {
         let mut table: SessionTable = codec::read_from(input)?;
         if versions.allow_links() {
@@ -159,10 +217,7 @@ impl SessionTable {
         }
         if versions.allow_once_keys() {
             if !versions.allow_key_budgets() {
-                let listed = encoding::read_lists(input)?;
-                if let Some(keys) = keys.as_deref_mut() {
-                    *keys = listed;
-                }
+                encoding::read_lists(input, keys.as_deref_mut())?;
             }
             table.sessions.last_numbers = codec::read_from(input)?;
         }
@@ -170,10 +225,10 @@ impl SessionTable {
             match section {
                 Section::Skips => table.skips = content,
                 Section::Keys => encoding::read_section(&content, keys.as_deref_mut())?,
-                Section::Drain => {
-                    let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
-                    table.sessions.drain = Bincode::decode(&content).map_err(invalid)?;
-                }
+                Section::KeyBlock => encoding::read_block(&content, keys.as_deref_mut())?,
+                Section::Drain => table.sessions.drain = codec::read_from(&mut &content[..])?,
+                Section::Aging => table.sessions.aging = codec::read_from(&mut &content[..])?,
+                Section::Requests => table.requests = codec::read_from(&mut &content[..])?,
                 Section::Budgets => {
                     let invalid =
                         || io::Error::new(io::ErrorKind::InvalidData, "the snapshot's budgets are invalid");
@@ -184,14 +239,18 @@ impl SessionTable {
         Ok(table)
     }
 
-    /// Stores a command with a plain or timed key, if the key admits it.
-    pub(crate) fn keep_once(&mut self, key: Once, time: u64, index: u64, reply: &[u8]) -> Admission {
-        let admission = self.sessions.admit_once(key, time);
-        if admission == Admission::New {
-            let end = self.sessions.once.enter(key, time);
-            self.once_replies.keep((end, key.id), index, reply, self.sessions.budgets.reply_bytes);
+    /// Stores a command with a key, at the time of the last [`SessionTable::advance`]. Returns `false` if the group has applied it before.
+    #[must_use]
+    pub(crate) fn keep_once(&mut self, key: &Once, index: u64, reply: &[u8]) -> bool {
+        self.once.keep(key, index, reply)
+    }
+
+    /// Binds a numbered key that was just stored to its request.
+    pub(crate) fn bind(&mut self, number: Number, request: u32) {
+        if self.sessions.has_name(number.session) {
+            self.requests.insert((number.session, number.sequence), request);
+            self.unbind(number.session, number.lowest());
         }
-        admission
     }
 
     /// Returns `true` if no session was opened yet, and no first session id was chosen. In this case, a snapshot needs no session table.
@@ -211,8 +270,7 @@ impl SessionTable {
 
     /// Removes the sessions that have expired at log time `time`. Called before each valid entry is applied.
     pub(crate) fn advance(&mut self, time: u64) {
-        self.sessions.once.advance(time);
-        self.once_replies.advance(time);
+        self.once.advance(self.sessions.aging.at(time));
         for session in self.sessions.advance(time) {
             self.forget(session);
         }
@@ -225,6 +283,13 @@ impl SessionTable {
             self.forget(session);
         }
         opened
+    }
+
+    /// Ends the session of a client that has left.
+    pub(crate) fn close(&mut self, session: u64) {
+        if self.sessions.close(session) {
+            self.forget(session);
+        }
     }
 
     /// Whether a command may be applied.
@@ -284,19 +349,30 @@ impl SessionTable {
     }
 
     /// The stored result for a duplicate command.
-    pub(crate) fn kept(&self, number: Number) -> Kept {
-        if let Some(Once { id, .. }) = Once::of(number) {
-            return self
-                .sessions
-                .once
-                .end_of(id)
-                .map_or(Kept::Nothing, |end| self.once_replies.kept((end, id)));
+    pub(crate) fn kept(&self, number: Number, note: Option<Note>) -> Kept {
+        if let Some(key) = Once::of(number, note) {
+            return self.once.kept(&key);
+        }
+        if let Some(Note::Request(request)) = note
+            && self.requests.get(&(number.session, number.sequence)).is_some_and(|first| *first != request)
+        {
+            return Kept::OtherRequest;
         }
         match self.replies.get(&number.session).and_then(|replies| replies.get(number.sequence)) {
             Some(KeptReply { index, bytes: Some(bytes) }) => Kept::Reply(*index, bytes.to_bytes()),
             Some(KeptReply { index, bytes: None }) => Kept::Index(*index),
             None if self.sessions.has_entered(number) => Kept::Index(0),
             None => Kept::Nothing,
+        }
+    }
+
+    /// Removes the requests of a session's numbers below `lowest`.
+    fn unbind(&mut self, session: u64, lowest: u64) {
+        while self.requests.len() > 0
+            && let Some((first, _)) = self.requests.iter_from(&(session, 0)).next().copied()
+            && first < (session, lowest)
+        {
+            self.requests.remove(&first);
         }
     }
 
@@ -325,6 +401,7 @@ impl SessionTable {
     }
 
     fn forget(&mut self, session: u64) {
+        self.unbind(session, u64::MAX);
         let count = self.count();
         let replies = self.replies.remove(&session).unwrap_or_default();
         self.count = Count(Some(count - replies.len()));

@@ -142,7 +142,7 @@ fn remembered_commands_are_limited() {
     }
     // The first session was forgotten completely, and its commands are refused as expired.
     assert_eq!(table.admit(number(1, 1, 0), Forget), Admission::Expired);
-    assert_eq!(table.kept(number(1, 1, 0)), Kept::Nothing);
+    assert_eq!(table.kept(number(1, 1, 0), None), Kept::Nothing);
     assert_eq!(table.admit(number(2, 1, 0), Forget), Admission::Duplicate);
 }
 
@@ -156,23 +156,23 @@ fn replies_are_kept_while_needed_and_within_a_limit() {
     assert_eq!(opened, [Opened::Session(1), Opened::Session(2)]);
     table.keep(number(1, 1, 0), 0, 10, b"first", Refuse);
     table.keep(number(1, 2, 1), 0, 11, b"second", Refuse);
-    assert_eq!(table.kept(number(1, 1, 0)), Kept::Reply(10, b"first".to_vec().into()));
+    assert_eq!(table.kept(number(1, 1, 0), None), Kept::Reply(10, b"first".to_vec().into()));
     table.keep(number(1, 3, 1), 0, 12, b"third", Refuse);
-    assert_eq!(table.kept(number(1, 1, 0)), Kept::Index(0));
-    assert_eq!(table.kept(number(1, 2, 0)), Kept::Reply(11, b"second".to_vec().into()));
+    assert_eq!(table.kept(number(1, 1, 0), None), Kept::Index(0));
+    assert_eq!(table.kept(number(1, 2, 0), None), Kept::Reply(11, b"second".to_vec().into()));
     // The replies of this session are large. To make room for the large replies, the session that was idle for the longest time loses its
     // replies. The idle session still recognises its commands.
     let large = vec![7; REPLY_BYTES_MAX / 4];
     for sequence in 1..=5 {
         table.keep(number(2, sequence, sequence as u16 - 1), 5, 20 + sequence, &large, Refuse);
     }
-    assert_eq!(table.kept(number(1, 2, 0)), Kept::Index(11));
+    assert_eq!(table.kept(number(1, 2, 0), None), Kept::Index(11));
     assert_eq!(table.admit(number(1, 2, 0), Refuse), Admission::Duplicate);
-    assert_eq!(table.kept(number(2, 1, 0)), Kept::Index(21));
-    assert_eq!(table.kept(number(2, 5, 0)), Kept::Reply(25, large.into()));
+    assert_eq!(table.kept(number(2, 1, 0), None), Kept::Index(21));
+    assert_eq!(table.kept(number(2, 5, 0), None), Kept::Reply(25, large.into()));
     // The replies of an expired session are gone.
     table.advance(100 * SECOND);
-    assert_eq!(table.kept(number(2, 5, 0)), Kept::Nothing);
+    assert_eq!(table.kept(number(2, 5, 0), None), Kept::Nothing);
 }
 
 #[test]
@@ -249,17 +249,17 @@ fn idle_clients_leave_room_for_the_commands_of_others() {
     }
     // The first session's replies are gone, but its commands are not carried out again.
     assert_eq!(table.admit(number(1, 1, 0), Refuse), Admission::Duplicate);
-    assert_eq!(table.kept(number(1, 1, 0)), Kept::Index(0));
-    assert_eq!(table.kept(number(1, window, 0)), Kept::Reply(window, Default::default()));
-    assert_eq!(table.kept(number(clients, 1, 0)), Kept::Reply(index - window + 1, Default::default()));
+    assert_eq!(table.kept(number(1, 1, 0), None), Kept::Index(0));
+    assert_eq!(table.kept(number(1, window, 0), None), Kept::Reply(window, Default::default()));
+    assert_eq!(table.kept(number(clients, 1, 0), None), Kept::Reply(index - window + 1, Default::default()));
     // A command that was never applied is not a duplicate.
-    assert_eq!(table.kept(number(1, window + 1, 0)), Kept::Nothing);
+    assert_eq!(table.kept(number(1, window + 1, 0), None), Kept::Nothing);
     let mut bytes = Vec::new();
     crate::format::codec::write_to(&table, &mut bytes).unwrap();
     let mut again: SessionTable = crate::format::codec::read_from(&mut &bytes[..]).unwrap();
     assert_eq!(again, table);
     again.advance(100 * SECOND);
-    assert_eq!(again.kept(number(clients, 1, 0)), Kept::Nothing);
+    assert_eq!(again.kept(number(clients, 1, 0), None), Kept::Nothing);
 }
 
 /// An unordered session without a name remembers each of its commands, and any client could open many such sessions. So the memory of these
@@ -359,7 +359,7 @@ proptest! {
                     }
                     if admission == Admission::Duplicate {
                         let first = entered[&(session, sequence)];
-                        prop_assert_eq!(table.kept(number), Kept::Reply(first, first.to_le_bytes().to_vec().into()));
+                        prop_assert_eq!(table.kept(number, None), Kept::Reply(first, first.to_le_bytes().to_vec().into()));
                     }
                 }
             }

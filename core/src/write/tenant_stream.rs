@@ -7,8 +7,9 @@ use bytes::{Bytes, BytesMut};
 use crate::format::codec::{Bincode, Codec};
 use crate::format::identity::GroupId;
 use crate::format::link::LinkId;
-use crate::format::once::Once;
-use crate::format::record::{Number, push_record, records_in};
+use crate::format::note::Note;
+use crate::format::once::{FIRST_MARKED, Once};
+use crate::format::record::{Number, RecordRef, records_in};
 use crate::format::reply::{Reply, push_reply, replies};
 use crate::ports::access::{Action, Caller, Denied};
 use crate::ports::tenants::{Target, Tenants};
@@ -52,10 +53,19 @@ impl TenantStream {
         for record in records_in(&request.batch).flatten() {
             match request.kind {
                 ProposalKind::Commands => {
-                    push_record(&mut batch, self.number(record.number)?, record.payload)
+                    // Only a node's own client sends the items of a batch.
+                    let note = record.note.filter(|_| matches!(Note::of(record), Some(Note::Key(_) | Note::Request(_))));
+                    RecordRef { number: self.number(record.number)?, note, ..record }.push_to(&mut batch);
                 }
                 ProposalKind::Openings => {
-                    push_record(&mut batch, record.number, &self.opening(record.payload))
+                    let note = match Note::of(record) {
+                        Some(Note::Close(token)) if (1..FIRST_MARKED).contains(&token) => {
+                            Some(Note::Close(self.sessions.session_of(token)).encode())
+                        }
+                        _ => None,
+                    };
+                    let payload = &self.opening(record.payload);
+                    RecordRef { number: record.number, note: note.as_ref(), payload }.push_to(&mut batch);
                 }
             }
         }
@@ -69,7 +79,7 @@ impl TenantStream {
         if LinkId::of(number).is_some() {
             return self.may_link.clone().map(|()| number);
         }
-        if Once::of(number).is_some() {
+        if Once::marks(number) {
             return Ok(self.keys.once(number));
         }
         let session = match self.last_token {

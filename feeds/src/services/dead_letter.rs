@@ -52,8 +52,8 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
 
 fn writer<T: Data>(decoder: Decoder<T>) -> Arc<Write> {
     let write = move |source: &SourceId, record: RawRecord, error, topic: AnyClient| {
-        // Another pump may meet the same record after a failover.
-        let key = OnceKey::plain(format!("{source}/{}/{}", record.index, record.time_ns));
+        // Another pump may meet the same record after a failover, and have another error for it.
+        let key = OnceKey::plain(format!("{source}/{}/{}", record.index, record.time_ns)).unbound();
         let index = record.index;
         let items = decoder.items(source, Input::Records(vec![record]))?;
         let items = items.into_iter().map(|(_, item)| item).collect();

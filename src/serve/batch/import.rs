@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use tokio::task::block_in_place;
 
 use super::items::{ITEMS_MAX, Items};
-use super::{Commands, open_all, propose_part};
+use super::{Commands, propose_part};
 use crate::serve::{App, Call, Failure};
 use crate::{GroupClient, Keyed, ProposeError, Service};
 
@@ -50,7 +50,7 @@ impl<S: Service> App<S> {
     ) -> Result<Imported, Failure> {
         call.check_for_command()?;
         let groups = self.node().lazy_groups::<G>(name).with_timeout(call.time_left());
-        let groups = groups.connected().await.map_err(|error| call.of_any_attempt(error.into()))?;
+        let groups = groups.connected().await?;
 
         // Check all parts, but keep only the commands of the first. Those of a whole file could take gigabytes. Even for a
         // short body, `convert` may take long, and must not hold up the other tasks of this thread.
@@ -127,27 +127,24 @@ async fn propose<G: Service>(
     let used = (0..).zip(commands).filter(|(_, commands)| !commands.is_empty());
     let (shards, commands): (Vec<u32>, Vec<_>) = used.unzip();
     let clients: Vec<_> = shards.iter().map(|shard| groups.group(*shard)).collect();
-    let key = call.keys_of_batch(|| request, false)?.map(|(key, _)| key);
-    let sessions = match &key {
-        Some(key) => open_all(call, &clients, key).await?,
-        None => vec![None; clients.len()],
-    };
+    let key = call.key_of_batch(|| request, false)?;
     let mut proposing = Vec::with_capacity(clients.len());
-    for ((client, session), commands) in clients.iter().zip(sessions).zip(commands) {
-        proposing.push(propose_part(call, client, key.as_ref(), session, commands));
+    for (client, commands) in clients.iter().zip(commands) {
+        proposing.push(propose_part(call, client, key.as_ref(), commands));
     }
 
     let mut failure = None;
     let mut may_have_effect = false;
     for (shard, outcomes) in shards.into_iter().zip(join_all(proposing).await) {
-        for outcome in outcomes {
-            may_have_effect |= !matches!(outcome, Err(ProposeError::NotCommitted { .. }));
+        let last = outcomes.len() - 1;
+        for (place, outcome) in outcomes.into_iter().enumerate() {
+            may_have_effect |= !matches!(outcome, Err(ProposeError::NotCommitted { .. } | ProposeError::KeyReused));
             match outcome.map(|committed| Some(committed.index)) {
                 Ok(index) | Err(ProposeError::ReplyGone { index }) => {
                     imported.last_indexes[shard as usize] = index
                 }
-                // An earlier attempt has passed this item. A shard remembers only its last item of a part.
-                Err(ProposeError::KeyTooOld) => {}
+                // An earlier attempt has passed this item. A shard remembers only its last item of a part, so that one must be known.
+                Err(ProposeError::KeyTooOld) if place < last => {}
                 Err(error) => _ = failure.get_or_insert_with(|| Failure::from(error).in_group(Some(shard))),
             }
         }

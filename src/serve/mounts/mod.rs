@@ -94,7 +94,7 @@ impl Mount {
     }
 
     fn routing<G: Service<Proposal: Keyed>>(&self, count: u32) -> Routing<G> {
-        Routing { has_key_group: false, ..Routing::keyed(self.name.clone(), count) }
+        Routing::keyed(self.name.clone(), count)
     }
 
     /// `/commands`, `/queries` and `/events`.

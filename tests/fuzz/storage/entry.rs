@@ -4,7 +4,7 @@
 
 use bytes::{Bytes, BytesMut};
 use lovebird_core::format::entry::{Entry, Header, decode_entries};
-use lovebird_core::format::record::{Number, check_batch, push_record, records};
+use lovebird_core::format::record::{Number, check_batch, records};
 
 use super::program::Program;
 use super::repair;
@@ -52,7 +52,7 @@ fn check_records(entry: &Entry) {
                     0 => (sequence, window) == (0, 0),
                     _ => u64::from(window) < sequence,
                 };
-                push_record(&mut again, record.number, &record.payload);
+                record.as_ref().push_to(&mut again);
                 count += 1;
             }
             Err(_) => whole = false,

@@ -4,11 +4,11 @@ use lovebird::operations::KeyBudgets;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Keys {
-    /// Let each Raft group remember at least this many plain and timed keys. The budget for their replies grows
-    /// to at least 32 bytes per key.
+    /// Let each Raft group take this many plain and timed keys even when the nodes' memory for keys is full. The budget
+    /// for their replies grows to at least 32 bytes per key.
     #[arg(long, value_name = "COUNT")]
     max_keys: Option<u64>,
-    /// Let each Raft group store at least this many MiB of replies to plain and timed keys.
+    /// Let each Raft group keep this many MiB of replies to plain and timed keys even when that memory is short.
     #[arg(long, value_name = "MIB")]
     max_reply_mib: Option<u32>,
     /// Let the numbered keys of each Raft group take at least this many MiB.

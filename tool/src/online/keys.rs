@@ -96,10 +96,22 @@ fn answer(usages: &[(String, KeyUsage)], has_raised: bool) -> Answer {
     let mut objects: Vec<Value> = Vec::new();
     for (label, usage) in usages {
         let budgets = usage.budgets;
-        let mut row = vec![label.clone(), format!("{} of {}", usage.keys, budgets.keys)];
-        let mut object = json!({ "group": label, "keys": { "used": usage.keys, "budget": budgets.keys } });
+        let usual = KeyBudgets::default();
+        let mut keys = usage.keys.to_string();
+        if budgets.keys > usual.keys {
+            keys += &format!(" ({} assured)", budgets.keys);
+        }
+        let mut replies = format!("{} MiB", usage.reply_bytes.div_ceil(1 << 20));
+        if budgets.reply_bytes > usual.reply_bytes {
+            replies += &format!(" ({} assured)", budgets.reply_bytes >> 20);
+        }
+        let mut row = vec![label.clone(), keys, replies];
+        let mut object = json!({
+            "group": label,
+            "keys": { "used": usage.keys, "budget": budgets.keys },
+            "reply_bytes": { "used": usage.reply_bytes, "budget": budgets.reply_bytes },
+        });
         for (name, used, budget) in [
-            ("reply_bytes", usage.reply_bytes, budgets.reply_bytes),
             ("name_bytes", usage.name_bytes, budgets.name_bytes),
             ("session_reply_bytes", usage.session_reply_bytes, budgets.session_reply_bytes),
         ] {

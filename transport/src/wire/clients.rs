@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use lovebird_core::format::identity::{ClusterName, GroupId};
+use lovebird_core::format::note;
 use lovebird_core::ports::transport::calls::{NAMED, Traffic};
 use lovebird_core::ports::transport::{
     ClockReading, ClusterInfo, Member, ProposalKind, ProposeOpen, ProposeRequest, Role, Status,
@@ -20,13 +21,15 @@ impl Wire for ProposeRequest {
             ProposalKind::Commands => proto::ProposalKind::Commands,
             ProposalKind::Openings => proto::ProposalKind::Openings,
         };
+        let (run, notes) = note::split(self.batch);
         proto::ProposeRequest {
             id: self.id,
             timeout_ms: self.timeout_ms,
             codec: self.codec.into(),
             count: self.count,
-            run: self.batch,
+            run,
             kind: kind.into(),
+            notes,
         }
     }
 
@@ -37,13 +40,15 @@ impl Wire for ProposeRequest {
             proto::ProposalKind::Commands => ProposalKind::Commands,
             proto::ProposalKind::Openings => ProposalKind::Openings,
         };
+        let batch = note::join(proto.run, &proto.notes)
+            .ok_or_else(|| TransportError::Malformed("the notes do not fit their records".to_owned()))?;
         Ok(ProposeRequest {
             id: proto.id,
             kind,
             timeout_ms: proto.timeout_ms,
             codec,
             count: proto.count,
-            batch: proto.run,
+            batch,
         })
     }
 }

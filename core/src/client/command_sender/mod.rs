@@ -16,7 +16,7 @@
 //!
 //! The task opens a session before it sends the first command. If the session expires, the task opens another session before the next
 //! command. If a command of the old session may have entered the log, nobody can find out its outcome any more. So its caller gets an
-//! "expired" error.
+//! "expired" error. When the client is dropped, the task waits for the messages in flight, and then closes the session.
 
 mod in_flight;
 mod penalty;
@@ -35,7 +35,8 @@ use super::command::{Command, Numbering, number, timeout_for};
 use super::{Denials, Nodes, millis, read_opened};
 use crate::client::nodes::open_timeout;
 use crate::format::codec::{Bincode, Codec};
-use crate::format::record::{Number, push_record};
+use crate::format::note::Note;
+use crate::format::record::{Number, RecordRef, push_record};
 use crate::peers::pipeline::{self, BusyGroups, Pipeline};
 use crate::ports::limits::IDLE_STREAM_TIMEOUT;
 use crate::ports::queue::{Queue, Queued};
@@ -57,6 +58,9 @@ pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(15);
 
 /// Interval between two checks for callers whose deadline has passed.
 const TICK: Duration = Duration::from_millis(20);
+
+/// A client that was dropped tries for this long to give up its session.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum size of the records in a message, in bytes. A larger command is sent in a message of its own.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
@@ -183,6 +187,22 @@ impl CommandSender {
         for command in self.take_in_flight() {
             command.finish(&self.waiting, unknown("the node stopped while the command was in flight"));
         }
+        // A client that has ended with its node or its runtime reaches nobody.
+        if let Some(session) = self.session.filter(|_| self.nodes.ended().is_none()) {
+            let _ = runtime::timeout(CLOSE_TIMEOUT, self.close_session(session)).await;
+        }
+    }
+
+    /// Gives up the session, with one attempt. If that fails, the session expires.
+    async fn close_session(&mut self, session: u64) -> TransportResult<()> {
+        let mut stream = Stream::open(&self.nodes, &self.nodes.preferred().1).await?;
+        // A leader that ignores the note opens a session, which expires at once.
+        let opening = Opening { name: String::new(), expiry_ms: 1, order: Order::Ordered };
+        let payload = &Bincode::encode(&opening).expect("an opening is plain data");
+        let mut batch = BytesMut::new();
+        RecordRef { number: Number::NONE, note: Some(&Note::Close(session).encode()), payload }.push_to(&mut batch);
+        stream.send(ProposalKind::Openings, batch, Vec::new(), CLOSE_TIMEOUT, true);
+        stream.messages.next_reply().await.map(drop)
     }
 
     /// Sends to one node until something fails.
@@ -331,15 +351,15 @@ impl CommandSender {
         let lowest = self.in_flight.lowest();
         let mut slots = Vec::new();
         for mut command in commands {
-            let number = match command.numbering {
-                Numbering::None => Number::NONE,
-                Numbering::Given(number) => number,
+            let (number, note) = match command.numbering {
+                Numbering::None => (Number::NONE, None),
+                Numbering::Given(number, note) => (number, note),
                 Numbering::Own => {
                     let session = self.session.expect("commands that need a session wait until it is open");
-                    number(session, self.in_flight.next(), lowest)
+                    (number(session, self.in_flight.next(), lowest), None)
                 }
             };
-            command.content.push(&mut batch, number);
+            command.content.push(&mut batch, number, note);
             if let Some(span) = &mut command.span {
                 span.begin(number);
             }

@@ -37,7 +37,7 @@ impl CommandSender {
                 let (batch, slots) = (std::mem::take(&mut batch), std::mem::take(&mut slots));
                 stream.send(ProposalKind::Commands, batch, slots, self.answer_timeout(), false);
             }
-            command.content.push(&mut batch, number(session, sequence, lowest));
+            command.content.push(&mut batch, number(session, sequence, lowest), None);
             Slot::push_own(&mut slots, sequence);
         }
         stream.send(ProposalKind::Commands, batch, slots, self.answer_timeout(), false);

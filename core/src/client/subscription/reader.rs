@@ -500,7 +500,7 @@ impl Reader {
         let (term, time_ns) = (entry.header.term, entry.header.time);
         (entry.header.first_index..).zip(records(entry.body)).all(|(index, record)| {
             let (reply, events) = (Bytes::new(), Bytes::new());
-            record.is_ok_and(|Record { payload, number }| {
+            record.is_ok_and(|Record { payload, number, .. }| {
                 let is_from_link = LinkId::of(number).is_some();
                 self.take_record(RawRecord {
                     index,

@@ -99,6 +99,14 @@ pub(crate) fn time_suspended() -> Duration {
     }
 }
 
+/// The memory that this process may use: that of its machine, or the limit of its container or service.
+pub(crate) fn memory_bytes() -> u64 {
+    cfg_select! {
+        madsim => { 8 << 30 }
+        _ => { ordinary::memory_bytes() }
+    }
+}
+
 /// A random number. Do not use it for secrets.
 pub fn random_u64() -> u64 {
     chosen::random_u64()

@@ -228,6 +228,9 @@ macro_rules! table_of_calls {
                 /// therefore not lead.
                 report_refusal(route: Route) -> Reply<()>,
                     Replicate, REPEATABLE, "report refusal";
+                /// Tells a member which part of its memory for keys the sender uses.
+                report_key_memory(route: Route, used: f64) -> Reply<()>,
+                    Replicate, REPEATABLE, "report key memory";
                 /// For whom the node keeps records that it would otherwise purge, and the bytes that each takes in all its groups.
                 holds(first: GroupId) -> Reply<Vec<(String, u64)>>,
                     Monitor, REPEATABLE, "holds";

@@ -39,6 +39,8 @@ pub(crate) struct LogClock {
     /// The moment at which this node's monotonic clock was zero.
     began: Instant,
     log_time: Mutex<LogTime>,
+    /// The log time to which a test has last skipped, and the monotonic time of that.
+    skipped: Mutex<Option<(u64, Duration)>>,
     /// Whether the node is asking a leader for log time.
     is_asking: AtomicBool,
     /// Whether this is the clock of the node's first group.
@@ -47,9 +49,9 @@ pub(crate) struct LogClock {
 
 impl LogClock {
     pub(crate) fn new(wall_clock: fn() -> u64, timeout: Duration, peers: &Peers) -> Arc<Self> {
-        let (log_time, is_asking, is_first) = Default::default();
+        let (log_time, skipped, is_asking, is_first) = Default::default();
         let clock =
-            Arc::new(LogClock { wall_clock, timeout, began: Instant::now(), log_time, is_asking, is_first });
+            Arc::new(LogClock { wall_clock, timeout, began: Instant::now(), log_time, skipped, is_asking, is_first });
         let offered = clock.clone();
         let is_first = peers.cluster().offer_clock(Box::new(move || offered.reading().log_time_ns));
         clock.is_first.store(is_first, Ordering::Relaxed);
@@ -115,7 +117,14 @@ impl LogClock {
 
     /// Moves log time forward. Only for tests.
     pub(crate) fn skip_to(&self, time: u64) {
+        *lock(&self.skipped) = Some((time, self.monotonic()));
         self.log_time().skip_to(self.monotonic(), time);
+    }
+
+    /// The time of the last [`LogClock::skip_to`], with what has passed since. 0 outside of tests.
+    pub(crate) fn skipped_time(&self) -> u64 {
+        let since = |at| self.monotonic().saturating_sub(at).as_nanos() as u64;
+        lock(&self.skipped).map_or(0, |(time, at)| time.saturating_add(since(at)))
     }
 
     /// Moves log time forward to `time`, if it is clearly behind, unless the step would exceed `step_max`. Returns the step.

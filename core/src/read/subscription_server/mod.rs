@@ -191,6 +191,7 @@ impl Subscriber {
     }
 
     async fn send_entries(&self, entries: Vec<Entry>) -> Result<(), End> {
+        let entries: Vec<Entry> = entries.into_iter().map(crate::format::note::without_notes).collect();
         // Usually, the entries fit into the memory that was free before the node read them. But a single large entry may need more memory,
         // so this call ignores the limit of the account.
         let held = self.account.hold_unchecked(entries.iter().map(Entry::encoded_bytes).sum());

@@ -7,6 +7,7 @@ use crate::format::codec::{Bincode, Codec};
 use crate::format::drain::Order;
 use crate::format::entry::Entry;
 use crate::format::identity::Membership;
+use crate::format::note::Note;
 use crate::format::record::records_in;
 use crate::format::reply::push_reply;
 use crate::format::versions::VersionEntry;
@@ -17,7 +18,7 @@ use crate::replica::interpreter::{Effect, Fault, Interpreter};
 use crate::replica::replies::{ReplyCollector, session_time};
 use crate::replica::{AppliedState, lock, or_halt};
 use crate::service::machine::Machine;
-use crate::session::{KeyBudgets, Opening, SessionTable, WhenFull};
+use crate::session::{Aging, KeyBudgets, Opened, Opening, SessionTable, WhenFull};
 
 /// One entry, and how far it has been applied.
 pub(in crate::replica) struct Step {
@@ -172,10 +173,16 @@ fn open_sessions(
     when_full: WhenFull,
     replies: &mut BytesMut,
 ) {
+    let records = records_in(&entry.body)
+        .map(|record| record.unwrap_or_else(|e| panic!("invalid records in session entry {}: {e}", entry.id())));
+    let mut records = records.peekable();
+    // An aging says how much of this entry's own time counts, so it comes first.
+    if let Some(record) = records.next_if(|record| record.number == Aging::NUMBER) {
+        let aging = Bincode::decode(record.payload);
+        table.set_aging(aging.unwrap_or_else(|e| panic!("invalid aging in entry {}: {e}", entry.id())));
+    }
     table.advance(session_time(time));
-    for record in records_in(&entry.body) {
-        let record =
-            record.unwrap_or_else(|e| panic!("invalid records in session entry {}: {e}", entry.id()));
+    for record in records {
         if record.number == KeyBudgets::NUMBER {
             let budgets = KeyBudgets::decode(record.payload);
             table.set_budgets(budgets.unwrap_or_else(|| panic!("invalid budgets in entry {}", entry.id())));
@@ -188,9 +195,14 @@ fn open_sessions(
                 .take(order.unwrap_or_else(|e| panic!("invalid order in entry {}: {e}", entry.id())));
             continue;
         }
-        let opening = Bincode::decode::<Opening>(record.payload)
-            .unwrap_or_else(|e| panic!("invalid session opening in entry {}: {e}", entry.id()));
-        let opened = table.open(&opening, time, when_full);
+        let opened = if let Some(Note::Close(session)) = Note::of(record) {
+            table.close(session);
+            Opened::Gone
+        } else {
+            let opening = Bincode::decode::<Opening>(record.payload)
+                .unwrap_or_else(|e| panic!("invalid session opening in entry {}: {e}", entry.id()));
+            table.open(&opening, time, when_full)
+        };
         push_reply(replies, Ok(&Bincode::encode(&opened).expect("the result of an opening is plain data")));
     }
 }

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use bytes::BytesMut;
 
 use crate::format::entry::{Entry, EntryKind};
+use crate::format::note::Note;
 use crate::format::output::RawOutput;
 use crate::format::record::RecordRef;
 use crate::replica::AppliedState;
@@ -77,7 +78,7 @@ impl<'a> Outputs<'a> {
             });
         }
         if self.has_replies {
-            self.replies.push(record.number);
+            self.replies.push(record.number, Note::of(record));
         }
     }
 

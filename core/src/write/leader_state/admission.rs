@@ -2,18 +2,18 @@
 
 use bytes::BytesMut;
 
-use super::{Decision, LeaderState, final_refusal, key_reused};
+use super::{Decision, LeaderState, final_refusal};
 use crate::format::codec::CodecError;
 use crate::format::link::LinkId;
+use crate::format::note::{NOTE_BYTES, Note};
 use crate::format::once::Once;
-use crate::format::record::{Number, PAYLOAD_BYTES_MAX, RECORD_HEADER_BYTES, RecordRef, push_record};
+use crate::format::record::{PAYLOAD_BYTES_MAX, RECORD_HEADER_BYTES, RecordRef};
 use crate::planted::{self, Bug};
 use crate::ports::limits::BATCH_BYTES_MAX;
 use crate::ports::runtime::Instant;
 use crate::ports::transport::Outcome;
 use crate::ports::transport::outcome::not_committed;
 use crate::ports::transport::refusal::{Code, Refusal};
-use crate::ports::transport::refusal_wire::NO_KEYS_YET;
 use crate::service::machine::check_version;
 use crate::service::panics::contain;
 use crate::session::Admission;
@@ -24,13 +24,10 @@ use crate::write::planner::ExecutionTimer;
 /// outcome is added to the entry. The last outcome may exceed the limit. But an outcome has at most 16 MiB, so the entry still fits into a
 /// message. Without this limit, small requests with large outcomes could make an entry too large for a message. Such an entry would be
 /// appended, but could never be replicated.
-const OUTCOME_BYTES_MAX: usize = BATCH_BYTES_MAX - PAYLOAD_BYTES_MAX - RECORD_HEADER_BYTES;
+const OUTCOME_BYTES_MAX: usize = BATCH_BYTES_MAX - PAYLOAD_BYTES_MAX - RECORD_HEADER_BYTES - NOTE_BYTES;
 
 const SESSIONS_FULL: &str = "the memory for sessions is full; try again when clients have received earlier replies, or when \
                              sessions have expired";
-
-const KEYS_FULL: &str =
-    "the budget for plain and timed keys is full: try again later, or raise it with `lovebird keys`";
 
 const NO_LINKS_YET: &str = "links need version 3 of Lovebird's rules: all members of the group must support it and answer, and no \
                             hold may be set";
@@ -49,7 +46,7 @@ impl LeaderState {
     ) -> Result<(), Decision> {
         let number = record.number;
         // Ask the session. A duplicate gets its first reply, and a command of an expired session gets its refusal.
-        let admitted = self.admit(number);
+        let admitted = self.admit(record);
         // The session may only say "not yet", because an earlier command is missing. Then the checks below still run:
         // if they refuse this command for good, its client need not send it again to learn that.
         let must_wait =
@@ -101,7 +98,7 @@ impl LeaderState {
         executing.begin();
         match contain(|| copy.execute(&context, self.version_entry.versions.library, record.payload)) {
             Ok(Ok(payload)) => {
-                push_record(outcomes, number, &payload);
+                RecordRef { payload: &payload, ..record }.push_to(outcomes);
                 Ok(())
             }
             Ok(Err(error)) => Err(Decision::Refused(final_refusal(&format!(
@@ -122,8 +119,10 @@ impl LeaderState {
         }
     }
 
-    /// Checks whether the session or the link accepts a record with this number.
-    pub(super) fn admit(&self, number: Number) -> Result<(), Decision> {
+    /// Checks whether the session, the key or the link of a record accepts it.
+    #[inline]
+    pub(super) fn admit(&self, record: RecordRef<'_>) -> Result<(), Decision> {
+        let number = record.number;
         if number.session == 0 || self.open_range.is_some_and(|last| number.continues(last)) {
             return Ok(());
         }
@@ -134,12 +133,12 @@ impl LeaderState {
             };
             return admitted.map_err(|reason| Decision::Refused(final_refusal(reason)));
         }
-        if let Some(key) = Once::of(number) {
-            return self.admit_key(key, number);
+        if let Some(key) = Once::of(number, Note::of(record)) {
+            return self.admit_key(&key, record);
         }
         Err(match self.sessions.admit(number, self.when_full()) {
             Admission::New => return Ok(()),
-            Admission::Duplicate => Decision::Duplicate(number),
+            Admission::Duplicate => Decision::Duplicate(number, Note::of(record)),
             Admission::Settled => {
                 crate::sometimes!("a late copy of a finished command arrives");
                 Decision::Refused(Outcome::ReplyGone { index: 0 })
@@ -161,35 +160,6 @@ impl LeaderState {
                 Decision::Refused(Outcome::Expired)
             }
         })
-    }
-
-    fn admit_key(&self, key: Once, number: Number) -> Result<(), Decision> {
-        if !self.version_entry.versions.allow_once_keys() {
-            if self.version_entry.hold.is_some() {
-                return Err(Decision::Refused(Outcome::NotCommitted(
-                    Refusal::permanent(NO_KEYS_YET).with_code(Code::NoKeysYet),
-                )));
-            }
-            return Err(Decision::Refused(Outcome::NotCommitted(
-                Refusal::temporary(NO_KEYS_YET).with_code(Code::NoKeysYet),
-            )));
-        }
-        if let Some(stored) = self.sessions.once.other_form(key.id) {
-            return Err(match Once::is_bound(key.id) && Once::is_bound(stored) {
-                true => Decision::Refused(key_reused()),
-                false => Decision::Duplicate(Once::as_stored(number, stored)),
-            });
-        }
-        Err(Decision::Refused(match self.sessions.admit_once(key, self.time) {
-            Admission::New => return Ok(()),
-            Admission::Duplicate => return Err(Decision::Duplicate(number)),
-            // `Outcome::Expired` is the answer of an older release, which takes the key for a session.
-            Admission::Expired | Admission::Settled => Outcome::ReplyGone { index: 0 },
-            Admission::Early => final_refusal("a key can be remembered for at most 366 days"),
-            Admission::Full => {
-                Outcome::NotCommitted(Refusal::permanent(KEYS_FULL).with_code(Code::SessionsFull))
-            }
-        }))
     }
 
     /// Checks that all replicas can decode and apply a command.

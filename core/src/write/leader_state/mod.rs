@@ -11,6 +11,7 @@ mod admission;
 mod drain;
 mod failing_sessions;
 mod just_skipped;
+mod keys;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +23,7 @@ use crate::format::entry::{Entry, EntryKind};
 use crate::format::fence::{Fence, Token};
 use crate::format::identity::{ClusterId, GroupId};
 use crate::format::link::LinkId;
+use crate::format::note::{self, Note};
 use crate::format::once::Once;
 use crate::format::record::{Number, RecordRef, push_record, records_in};
 use crate::format::versions::VersionEntry;
@@ -34,12 +36,13 @@ use crate::service::Model;
 use crate::service::context::Context;
 use crate::service::machine::{Validator, WorkingCopy};
 use crate::service::panics::contain;
-use crate::session::{KeyBudgets, Opening, Sessions, WhenFull};
-use crate::write::door::Door;
+use crate::session::{KeyBudgets, Opening, Sessions, WhenFull, batch_name};
+use crate::write::door::{Allowance, Door};
 use crate::write::planner::ExecutionTimer;
 use crate::write::proposal::Batch;
 use failing_sessions::FailingSessions;
 use just_skipped::JustSkipped;
+use keys::Keys;
 
 /// Maximum time for which a primary executes requests for one entry. After this time, the primary proposes the entry, so that the callers
 /// get their replies. The remaining requests are refused, and their clients send them again.
@@ -59,6 +62,7 @@ pub(crate) struct LeaderState {
     version_entry: VersionEntry,
     validator: Validator,
     sessions: Sessions,
+    keys: Keys,
     /// The last command of a range that has entered the current entry. `sessions` does not know this range yet.
     open_range: Option<Number>,
     copy: Option<Box<dyn WorkingCopy>>,
@@ -78,7 +82,7 @@ pub(crate) enum Decision {
     /// The records enter the log, in the order of arrival.
     Enter(u32),
     /// The record is a duplicate. The replica has the reply, or will have it when the entries in flight are applied.
-    Duplicate(Number),
+    Duplicate(Number, Option<Note>),
     /// The record does not enter the log. This variant holds the outcome for the caller.
     Refused(Outcome),
 }
@@ -89,7 +93,7 @@ impl Decision {
     /// another node has become the leader.
     fn needs_confirmation(&self) -> bool {
         match self {
-            Decision::Enter(_) | Decision::Duplicate(_) => false,
+            Decision::Enter(_) | Decision::Duplicate(..) => false,
             Decision::Refused(_) if planted::is(Bug::UnconfirmedVerdict) => false,
             Decision::Refused(outcome) => {
                 !matches!(outcome, Outcome::NotCommitted(Refusal { retry: true, .. }))
@@ -123,7 +127,7 @@ impl LeaderState {
         term: u64,
         start: LeaderStart,
     ) -> Self {
-        let LeaderStart { token, numbering, version_entry, sessions, copy } = start;
+        let LeaderStart { token, numbering, version_entry, sessions, applied, reached, copy } = start;
         crate::sometimes!(copy.is_some(), "a primary's working copy is made anew");
         LeaderState {
             origin,
@@ -138,6 +142,7 @@ impl LeaderState {
             version_entry,
             validator,
             sessions,
+            keys: Keys::new(applied, reached),
             open_range: None,
             copy,
             executes_until: Instant::now(),
@@ -160,14 +165,22 @@ impl LeaderState {
 
     /// Decides which records of a batch enter the log, and updates the state. `now` is the current log time. When a primary begins to
     /// execute a request, it stores the start time in `executing`.
-    pub(super) fn plan(&mut self, batch: Batch, now: u64, executing: &ExecutionTimer) -> Plan {
+    pub(super) fn plan(&mut self, mut batch: Batch, now: u64, executing: &ExecutionTimer) -> Plan {
         // Sessions and keys expire by the time of the entry, here as on the replicas.
         self.time = if planted::is(Bug::TurnTimeBack) { now } else { self.time.max(now) };
         self.sessions.advance(self.time);
-        self.sessions.once.advance(self.time);
+        self.drop_early_notes(&mut batch);
         match batch.kind {
             ProposalKind::Openings => self.openings(batch),
             ProposalKind::Commands => self.commands(batch, executing),
+        }
+    }
+
+    /// Older replicas cannot read notes. Without them, each record means what it has meant in release 0.2.4.
+    #[inline]
+    fn drop_early_notes(&self, batch: &mut Batch) {
+        if !self.version_entry.versions.allow_notes() {
+            batch.batch = note::split(std::mem::take(&mut batch.batch)).0;
         }
     }
 
@@ -178,7 +191,8 @@ impl LeaderState {
 
     /// Plans a batch of which nothing may enter the log. Each record that is certainly new gets `refusal`, and a
     /// duplicate gets its reply. The plan has no entry, so the caller must confirm the leadership in another way.
-    pub(super) fn refuse_all(&self, batch: Batch, refusal: &Refusal) -> Plan {
+    pub(super) fn refuse_all(&self, mut batch: Batch, refusal: &Refusal) -> Plan {
+        self.drop_early_notes(&mut batch);
         let refused = |retry| Decision::Refused(Outcome::NotCommitted(Refusal { retry, ..refusal.clone() }));
         let decide = |record: RecordRef<'_>| match batch.kind {
             // The session of a known name may have committed the command for which its client opens it again.
@@ -186,11 +200,13 @@ impl LeaderState {
                 let opening = Bincode::decode::<Opening>(record.payload);
                 refused(opening.is_ok_and(|opening| self.sessions.knows_name(&opening.name)))
             }
-            ProposalKind::Commands => match self.admit(record.number) {
+            ProposalKind::Commands => match self.admit(record) {
                 Ok(()) | Err(Decision::Refused(Outcome::NotCommitted(Refusal { retry: true, .. }))) => {
                     refused(false)
                 }
-                Err(Decision::Duplicate(number)) => Decision::Duplicate(number),
+                Err(duplicate @ Decision::Duplicate(..)) => duplicate,
+                // This only sends a batch to its session.
+                Err(expired @ Decision::Refused(Outcome::Expired)) if Once::is_item(record.number) => expired,
                 // Any other verdict, such as an expiry, may depend on a log time that no entry has recorded yet.
                 Err(_) => refused(true),
             },
@@ -251,21 +267,11 @@ impl LeaderState {
         let mut allowance = self.door.as_ref().map(Door::allowance);
         let mut decisions = Vec::new();
         for record in records_in(&batch.batch) {
-            let payload = record.expect("the propose server has checked the batch").payload;
-            let opening =
-                Bincode::decode::<Opening>(payload).expect("the propose server has checked the opening");
-            if self.sessions.has_other_request(&opening.name) {
-                decisions.push(Decision::Refused(key_reused()));
-                continue;
-            }
-            if let Some(allowance) = allowance.as_mut().filter(|_| !self.sessions.knows_name(&opening.name))
-                && let Err(refusal) = allowance.admit_session(self.sessions.open_count(), payload.len())
-            {
+            let record = record.expect("the propose server has checked the batch");
+            if let Err(refusal) = self.open_or_close(record, &mut allowance) {
                 decisions.push(Decision::Refused(refusal));
                 continue;
             }
-            self.sessions.open(&opening, self.time, self.when_full());
-            crate::sometimes!("a leader opens a session");
             match decisions.last_mut() {
                 Some(Decision::Enter(count)) => *count += 1,
                 _ => decisions.push(Decision::Enter(1)),
@@ -279,10 +285,34 @@ impl LeaderState {
         Plan { batch, decisions, entry: Some(entry) }
     }
 
+    fn open_or_close(&mut self, record: RecordRef<'_>, allowance: &mut Option<Allowance>) -> Result<(), Outcome> {
+        if let Some(Note::Close(session)) = Note::of(record) {
+            self.sessions.close(session);
+            return Ok(());
+        }
+        let opening = Bincode::decode::<Opening>(record.payload).expect("the propose server has checked the opening");
+        if self.sessions.has_other_request(&opening.name) {
+            return Err(key_reused());
+        }
+        // A session could not tell that an attempt has run with notes. So a batch gets one only where its items are sent there.
+        if self.version_entry.versions.allow_notes()
+            && batch_name::prefix_of(&opening.name).is_some_and(|prefix| !self.sessions.may_hold_batch(prefix))
+        {
+            return Err(Outcome::Expired);
+        }
+        if let Some(allowance) = allowance.as_mut().filter(|_| !self.sessions.knows_name(&opening.name)) {
+            allowance.admit_session(self.sessions.open_count(), record.payload.len())?;
+        }
+        self.sessions.open(&opening, self.time, self.when_full());
+        crate::sometimes!("a leader opens a session");
+        Ok(())
+    }
+
     /// Decides about each command, and makes one entry of those that enter the log.
     fn commands(&mut self, batch: Batch, executing: &ExecutionTimer) -> Plan {
         assert!(self.open_range.is_none(), "the sessions know all commands of earlier entries");
         self.forget_old_skips();
+        self.keys.begin_batch();
         let mut decisions = Vec::new();
         let mut outcomes = BytesMut::new();
         self.executes_until = Instant::now() + EXECUTION_MAX;
@@ -302,7 +332,7 @@ impl LeaderState {
                     if let Some(allowance) = &mut allowance {
                         allowance.spend(record.payload.len());
                     }
-                    self.remember(number);
+                    self.remember(record, index);
                     entering += 1;
                     if let Some(Decision::Enter(count)) = decisions.last_mut() {
                         *count += 1;
@@ -310,7 +340,12 @@ impl LeaderState {
                     }
                     Decision::Enter(1)
                 }
-                Err(decision) => decision,
+                Err(decision) => {
+                    if let Decision::Refused(Outcome::NotCommitted(refusal)) = &decision {
+                        self.keys.note_refusal(record, refusal);
+                    }
+                    decision
+                }
             };
             needs_confirmation |= decision.needs_confirmation();
             decisions.push(decision);
@@ -342,11 +377,12 @@ impl LeaderState {
 
     /// Notes that a command has entered the log, so that a second copy of it does not.
     #[inline]
-    fn remember(&mut self, number: Number) {
+    fn remember(&mut self, record: RecordRef<'_>, index: u64) {
+        let number = record.number;
         if let Some(link) = LinkId::of(number) {
             self.sessions.links.enter(link, number);
-        } else if let Some(key) = Once::of(number) {
-            self.sessions.once.enter(key, self.time);
+        } else if let Some(key) = Once::of(number, Note::of(record)) {
+            self.keys.enter(key, index);
         } else if self.open_range.is_some() || self.sessions.takes_ranges(number.session, self.when_full()) {
             self.open_range = Some(number);
         } else if number.session != 0 {
@@ -384,10 +420,10 @@ fn entering_records(batch: &[u8], decisions: &[Decision]) -> Bytes {
         match decision {
             Decision::Enter(count) => {
                 for record in all.by_ref().take(*count as usize) {
-                    push_record(&mut entering, record.number, record.payload);
+                    record.push_to(&mut entering);
                 }
             }
-            Decision::Duplicate(_) | Decision::Refused(_) => {
+            Decision::Duplicate(..) | Decision::Refused(_) => {
                 all.next();
             }
         }
@@ -395,8 +431,8 @@ fn entering_records(batch: &[u8], decisions: &[Decision]) -> Bytes {
     entering.freeze()
 }
 
-fn key_reused() -> Outcome {
-    let refusal = Refusal::permanent("the key was used for another request: choose a new key");
+pub(super) fn key_reused() -> Outcome {
+    let refusal = Refusal::permanent("the key was used for another request, whose command has run");
     Outcome::NotCommitted(refusal.with_code(Code::KeyReused))
 }
 
@@ -434,7 +470,8 @@ mod tests {
     fn state(sessions: Sessions) -> LeaderState {
         let numbering = FenceState { last_index: 7, time: 100, ..FenceState::default() };
         let version_entry = VersionEntry::default();
-        let start = LeaderStart { token: Token::default(), numbering, version_entry, sessions, copy: None };
+        let token = Token::default();
+        let start = LeaderStart { token, numbering, version_entry, sessions, applied: Arc::default(), reached: 0, copy: None };
         LeaderState::new(ClusterId(1), 0, Model::StateMachine, |_| Ok(1), 3, start)
     }
 

@@ -54,6 +54,8 @@ pub(super) struct Leader<'a> {
     pub(super) pace: WakePace,
     /// The number of skipped records when the working state was made.
     skips: usize,
+    /// A log time, and a moment at which it had surely come.
+    pub(super) seen: (u64, Instant),
 }
 
 impl Proposer {
@@ -69,10 +71,11 @@ impl Proposer {
         let inherits = working.is_new() && self.consensus.on_demand().is_some();
         let timeout = if inherits { INHERITED_VERSION_TIMEOUT } else { FIRST_VERSION_TIMEOUT };
         let first_version = (working.is_new() || is_alone).then(|| Instant::now() + timeout);
+        let seen = (working.time(), self.replica.has_seen(working.time()));
         let (working, in_flight, pace) = (Some(working), FuturesOrdered::new(), WakePace::default());
         let (departures, pipeline) = (VecDeque::new(), Pipeline::new(&self.peers.shares().busy_groups));
         let mut leader =
-            Leader { proposer: self, term, watch, working, in_flight, departures, pipeline, pace, skips };
+            Leader { proposer: self, term, watch, working, in_flight, departures, pipeline, pace, skips, seen };
         let Err(Ended) = leader.run(first_version).await;
         leader.end();
     }
@@ -133,7 +136,8 @@ impl Leader<'_> {
                 () = proposer.wait_for_wake(self.term, wake, self.pace), if takes_timers => {
                     if self.next_wake().is_some() && !self.waits_for_quorum()? {
                         self.wait_for_cut().await?;
-                        self.wake_until(self.now()?).await?;
+                        let now = self.next_time().await?;
+                        self.wake_until(now).await?;
                     }
                 }
                 () = proposer.pause.released(), if is_handing_over => {}
@@ -147,6 +151,10 @@ impl Leader<'_> {
 
     pub(super) fn working(&self) -> Result<&LeaderState, Ended> {
         self.working.as_ref().ok_or(Ended)
+    }
+
+    pub(super) fn working_mut(&mut self) -> Result<&mut LeaderState, Ended> {
+        self.working.as_mut().ok_or(Ended)
     }
 
     /// Whether the log lacks a version entry, or has an older version of the library's rules than this node could put into force alone.
@@ -163,8 +171,8 @@ impl Leader<'_> {
         Ok(wake <= self.now()? && self.proposer.consensus.lacks_quorum())
     }
 
-    /// The log time for the next entry.
-    fn now(&self) -> Result<u64, Ended> {
+    /// The present log time. An entry takes its time from [`Leader::next_time`].
+    pub(super) fn now(&self) -> Result<u64, Ended> {
         let now = self.proposer.consensus.clock().now(self.term);
         Ok(if planted::is(Bug::TurnTimeBack) { now } else { now.max(self.working()?.time()) })
     }
@@ -199,12 +207,22 @@ impl Leader<'_> {
             }
         }
         // The commands must find a state in which no timer is overdue.
-        let now = self.now()?;
-        if !planted::is(Bug::CommandsBeforeWakes) && self.wake_until(now).await.is_err() {
+        let Ok(now) = self.catch_up().await else {
             batch.finish(not_committed("the node is no longer the leader"));
             return Err(Ended);
-        }
+        };
+        let Proposer { peers, consensus, .. } = self.proposer;
+        self.working_mut()?.set_key_room(peers.key_memory.room(|| consensus.membership()));
         self.propose(move |working, executing| working.plan(batch, now, executing)).await
+    }
+
+    /// Writes the wakes for all timers that are due. Returns the log time for the next entry.
+    async fn catch_up(&mut self) -> Result<u64, Ended> {
+        let now = self.next_time().await?;
+        if !planted::is(Bug::CommandsBeforeWakes) {
+            self.wake_until(now).await?;
+        }
+        Ok(now)
     }
 
     /// Proposes nothing for this time, but still answers for the entries in flight.
@@ -241,6 +259,12 @@ impl Leader<'_> {
             VersionChange::Hold(hold) => before.with_hold(hold),
             VersionChange::KeyBudgets(wish) => {
                 let plan = working.raise_budgets(wish);
+                self.submit(plan).await?;
+                return self.drain().await.map(|()| request.answer(Ok(())));
+            }
+            VersionChange::EvictKeys(part) => {
+                let now = self.next_time().await?;
+                let plan = self.working_mut()?.evict_keys(part, now);
                 self.submit(plan).await?;
                 return self.drain().await.map(|()| request.answer(Ok(())));
             }
@@ -288,7 +312,7 @@ impl Leader<'_> {
     }
 
     /// Hands the plan's entry to consensus. If consensus has stopped, the callers get the outcome "not committed".
-    async fn submit(&mut self, mut plan: Plan) -> Result<(), Ended> {
+    pub(super) async fn submit(&mut self, mut plan: Plan) -> Result<(), Ended> {
         let (mut proposed, mut bytes) = (None, plan.batch.batch.len());
         if let Some(entry) = plan.entry.take() {
             // A primary's entry may be far larger than its requests.

@@ -24,6 +24,7 @@ mod begin_leadership;
 mod leader;
 mod outcomes;
 mod room;
+mod seen_time;
 mod wakes;
 
 use std::pin::pin;

@@ -4,6 +4,7 @@ use std::cell::LazyCell;
 
 use bytes::Bytes;
 
+use crate::format::note::Note;
 use crate::format::record::{Number, records_in};
 use crate::format::reply::{MESSAGE_REPLY_BYTES_MAX, leading_replies, split_replies};
 use crate::planted::{self, Bug};
@@ -12,8 +13,8 @@ use crate::ports::transport::{Outcome, Part};
 use crate::raft::ProposeFailure;
 use crate::replica::AppliedEntry;
 use crate::replica::Replica;
-use crate::session::Kept;
-use crate::write::leader_state::{Decision, Plan};
+use crate::session::{Kept, KeptBatch};
+use crate::write::leader_state::{Decision, Plan, key_reused};
 
 const REPLIES_TOO_LONG: &str = "the replies are too long for one message";
 
@@ -41,6 +42,7 @@ pub(super) fn answer_callers(
         records.map(|record| record.number.session != 0).collect()
     });
     let mut position = 0;
+    let mut last_batch = None;
     for decision in plan.decisions {
         let first = position;
         position += if let Decision::Enter(count) = decision { count as usize } else { 1 };
@@ -50,8 +52,8 @@ pub(super) fn answer_callers(
                 parts.extend(outcomes_of_records(next, &mut replies, count, &mut room, can_ask_again));
                 next += u64::from(count);
             }
-            Decision::Duplicate(number) => {
-                let outcome = outcome_of_duplicate(number, replica, &mut room);
+            Decision::Duplicate(number, note) => {
+                let outcome = outcome_of_duplicate(kept(number, note, replica, &mut last_batch), &mut room);
                 parts.push(Part { count: 1, outcome });
             }
             Decision::Refused(outcome) => parts.push(Part { count: 1, outcome }),
@@ -125,9 +127,25 @@ fn outcomes_of_records(
     parts
 }
 
+/// The stored result of a duplicate. The results of a batch are fetched once for all its items, and stay in `last_batch`.
+fn kept(number: Number, note: Option<Note>, replica: &Replica, last_batch: &mut Option<(Number, KeptBatch)>) -> Kept {
+    let Some(Note::Item(_, item)) = note else { return replica.kept(number, note) };
+    if let Some((_, batch)) = last_batch.as_ref().filter(|(of, _)| *of == number) {
+        return batch.item(item.place);
+    }
+    match replica.kept(number, note) {
+        Kept::Batch(batch) => last_batch.insert((number, batch)).1.item(item.place),
+        other => other,
+    }
+}
+
 /// Returns the outcome of a command that is already in the log. The client has sent this command again.
-fn outcome_of_duplicate(number: Number, replica: &Replica, room: &mut usize) -> Outcome {
-    match replica.kept(number) {
+fn outcome_of_duplicate(kept: Kept, room: &mut usize) -> Outcome {
+    match kept {
+        Kept::OtherRequest => {
+            crate::sometimes!("a key comes with another request");
+            key_reused()
+        }
         Kept::Reply(index, replies) if replies.len() > MESSAGE_REPLY_BYTES_MAX => {
             Outcome::ReplyGone { index }
         }
@@ -143,7 +161,7 @@ fn outcome_of_duplicate(number: Number, replica: &Replica, room: &mut usize) -> 
         }
         // No result is stored for this command. There are three possible reasons: the command is not applied yet, the session no longer has
         // the result, or the session has expired. The next retry will show which of these reasons is true.
-        Kept::Nothing => {
+        Kept::Nothing | Kept::Batch(_) => {
             crate::sometimes!("a retry finds no stored result");
             unknown("the result of the first attempt is not known yet; try again")
         }

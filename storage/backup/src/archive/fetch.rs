@@ -10,7 +10,7 @@ use lovebird_core::format::directory::DIRECTORY_GROUP;
 use lovebird_core::format::entry::{Entry, Header, encode_entries};
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::format::model::Model;
-use lovebird_core::format::record::{RECORD_HEADER_BYTES, records};
+use lovebird_core::format::record::records_in;
 use lovebird_core::format::restored::with_body;
 use lovebird_core::format::skip::Verdicts;
 use lovebird_core::ports::transport::backups::End;
@@ -263,8 +263,8 @@ impl<'a> Spool<'a> {
         };
         self.tail.end = End { term, raft_index, index };
         let record_count = (index - first_index + 1) as u32;
-        let kept = records(entry.body.clone()).flatten().take(record_count as usize);
-        let bytes: usize = kept.map(|record| RECORD_HEADER_BYTES + record.payload.len()).sum();
+        let kept = records_in(&entry.body).flatten().take(record_count as usize);
+        let bytes: usize = kept.map(|record| record.encoded_bytes()).sum();
         with_body(Header { record_count, ..entry.header }, entry.body.slice(..bytes))
     }
 

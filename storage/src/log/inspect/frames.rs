@@ -5,7 +5,7 @@ use std::path::Path;
 use bytes::Bytes;
 use lovebird_core::format::entry::{Entry, EntryId, HEADER_BYTES};
 use lovebird_core::format::identity::GroupId;
-use lovebird_core::format::record::{RECORD_HEADER_BYTES, Record, RecordError, records};
+use lovebird_core::format::record::{Record, RecordError, records};
 use lovebird_core::ports::log_store::Vote;
 
 use crate::log::error::OpenError;
@@ -191,7 +191,7 @@ impl EntryView {
         records(batch).zip(0..).map(move |(record, at)| {
             let record = record?;
             let view = RecordView { offset, log_index: first.map(|first| first + at), record };
-            offset += (RECORD_HEADER_BYTES + view.record.payload.len()) as u64;
+            offset += view.record.as_ref().encoded_bytes() as u64;
             Ok(view)
         })
     }

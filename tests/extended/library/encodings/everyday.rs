@@ -94,7 +94,7 @@ async fn a_lazy_client_outlasts_a_late_start_and_takes_keys() {
         assert_eq!(seats.propose_once(&once("first"), hold(2)).await.unwrap().index, 2);
         let other = seats.propose_once(&once("second"), hold(3)).await.err();
         assert!(
-            matches!(other, Some(ProposeError::NotCommitted { cause: Cause::KeyReused, .. })),
+            matches!(other, Some(ProposeError::KeyReused)),
             "{other:?}"
         );
     }
