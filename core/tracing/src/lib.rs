@@ -16,8 +16,8 @@ pub use tracing as __tracing;
 
 static FALLS_BACK: AtomicBool = AtomicBool::new(false);
 
-/// Turns the fallback on for the whole process. The start of a real node calls this, so simulated runs and clusters in memory,
-/// whose faults are intended, stay quiet.
+/// Turns the fallback on for the whole process. Whatever begins real work calls this: the start of a node, a transport over the
+/// network, and the reading of certificates. So simulated runs and clusters in memory, whose faults are intended, stay quiet.
 pub fn fall_back_to_stderr() {
     FALLS_BACK.store(true, Ordering::Relaxed);
 }

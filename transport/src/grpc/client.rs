@@ -62,6 +62,7 @@ impl GrpcTransport {
 
     /// Creates a transport with this connect timeout, in place of [`CONNECT_TIMEOUT`].
     pub fn with_connect_timeout(connect_timeout: Duration) -> Self {
+        tracing::fall_back_to_stderr();
         GrpcTransport { connect_timeout, security: Security::Plaintext, proxies: Mutex::default() }
     }
 

@@ -122,6 +122,7 @@ impl Tls {
         key: impl Into<PathBuf>,
         identities: Identities,
     ) -> Result<Tls, TlsError> {
+        tracing::fall_back_to_stderr();
         let files = Files { ca: ca.into(), certificate: certificate.into(), key: key.into(), identities };
         let current = watch::Sender::new(Arc::new(files.read()?));
         Ok(Tls { files: Arc::new(Mutex::new(files)), current })
