@@ -81,7 +81,7 @@ async fn create_the_fixture() {
     // The sink is in memory, so the output must still be in the cluster.
     let feeds = lovebird::feeds::FeedOperator::new(&operator);
     feeds.pause("counts.v1.out").await.unwrap();
-    feeds.reset("counts.v1.out", None, lovebird::feeds::Start::First).await.unwrap();
+    feeds.reset_even_healthy("counts.v1.out", lovebird::feeds::Start::First).await.unwrap();
     site.groups::<Topic<Click>>("clicks").await.propose(click("7", 1)).await.unwrap();
     until_feed(&operator, "counts.v1.from-clicks", 0, |at| at.cursor == 1).await;
     let folder = site.folder.clone();

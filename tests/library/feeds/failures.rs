@@ -54,7 +54,7 @@ async fn a_record_that_cannot_be_delivered_stops_its_group_until_an_operator_ski
     assert_eq!(refusal(feeds.skip("report", 0, 38).await), "report/0 has stopped at record 37, not at 38");
     assert!(refusal(feeds.skip("report", 1, 1).await).contains("nothing to skip"));
     assert!(refusal(feeds.pause("reports").await).contains(r#"there are ["mail", "report"]"#));
-    assert!(refusal(feeds.reset("report", None, Start::State).await).contains("starting_with_state"));
+    assert!(refusal(feeds.reset_even_healthy("report", Start::State).await).contains("starting_with_state"));
     feeds.skip("report", 0, 37).await.unwrap();
     mails.refuse(|_| false);
     cluster.feeds_delivered().await;
@@ -217,7 +217,7 @@ async fn a_reset_to_now_leaves_out_no_record_after_its_call_and_repeats_none() {
     feeds.pause("report").await.unwrap();
     sleep(Duration::from_secs(5)).await;
     cluster.client().propose(sell([1])).await.unwrap();
-    feeds.reset("report", None, Start::Now).await.unwrap();
+    feeds.reset_even_healthy("report", Start::Now).await.unwrap();
     cluster.client().propose(sell([2])).await.unwrap();
     feeds.resume("report").await.unwrap();
     cluster.feeds_delivered().await;
@@ -229,7 +229,7 @@ async fn a_reset_to_now_leaves_out_no_record_after_its_call_and_repeats_none() {
             sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::join!(feeds.reset("report", None, Start::Now), writer).0.unwrap();
+    tokio::join!(feeds.reset_even_healthy("report", Start::Now), writer).0.unwrap();
     cluster.feeds_delivered().await;
     let numbers = ledger.first();
     assert!(

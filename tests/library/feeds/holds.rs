@@ -201,7 +201,7 @@ async fn a_new_build_raises_the_cap_of_a_paused_feed_and_an_impossible_reset_is_
     feeds.resume("report").await.unwrap();
     until_purged(&cluster, 100).await;
 
-    let refusal = feeds.reset("report", None, Start::First).await.unwrap_err().to_string();
+    let refusal = feeds.reset_even_healthy("report", Start::First).await.unwrap_err().to_string();
     assert!(refusal.contains("no longer has its first record"), "{refusal}");
     write(&cluster.client(), 150..151).await;
     cluster.feeds_delivered().await;

@@ -59,7 +59,7 @@ async fn a_reset_marks_its_version_for_good_but_not_the_next_one() {
         Cluster::new(1, Shop::for_node).with_job(version(1)).with_job(version(2)).started().await;
     cluster.client().propose(sell([1])).await.unwrap();
     assert_eq!(statuses(&cluster).await[0].trouble, None);
-    FeedOperator::new(&cluster.operator()).reset(INPUT, None, Start::First).await.unwrap();
+    FeedOperator::new(&cluster.operator()).reset_even_healthy(INPUT, Start::First).await.unwrap();
     restart_all(&mut cluster).await;
     JobOperator::new(&cluster.operator()).reprocess("counts", 2).await.unwrap();
     let statuses = statuses(&cluster).await;
@@ -94,7 +94,7 @@ fn the_metrics_show_a_reset() {
         cluster.client().propose(sell([1])).await.unwrap();
         cluster.feeds_delivered().await;
         until("the job is sound", || shows("lovebird_job_reset_inputs", " 0")).await;
-        FeedOperator::new(&cluster.operator()).reset(INPUT, None, Start::Now).await.unwrap();
+        FeedOperator::new(&cluster.operator()).reset_even_healthy(INPUT, Start::Now).await.unwrap();
         tokio::time::sleep(std::time::Duration::from_secs(2)).await;
         assert!(
             shows("lovebird_job_reset_inputs", " 1")

@@ -268,7 +268,7 @@ async fn an_input_can_be_reset_past_records() {
     feeds.pause(input).await.unwrap();
     sleep(Duration::from_secs(1)).await;
     site.write(0, &[2]).await;
-    feeds.reset(input, None, Start::Now).await.unwrap();
+    feeds.reset_even_healthy(input, Start::Now).await.unwrap();
     feeds.resume(input).await.unwrap();
     site.process(0, &[3]).await;
     assert_eq!(outside.seen(), [(1, None), (3, None)]);

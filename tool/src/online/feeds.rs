@@ -3,9 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::{join, join_all};
-use futures_util::{StreamExt, TryStreamExt, stream};
 use lovebird::feeds::{FIRST, FeedOperator, FeedStatus, GroupProgress, Kind, Mode, Start};
-use lovebird::operations::OperatorError;
 use lovebird_core::ports::runtime;
 use serde::Serialize;
 use serde_json::json;
@@ -24,9 +22,6 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 /// `remove` looks so often whether a source has released its outside system.
 const RELEASE_LOOKS: u32 = 50;
 const RELEASE_INTERVAL: Duration = Duration::from_millis(200);
-
-/// A reset of one shard can take a second.
-const RESETS_AT_ONCE: usize = 32;
 
 /// One feed in one group. A feed without groups has one row, too.
 #[derive(Serialize)]
@@ -242,30 +237,6 @@ async fn unfinished(operator: FeedOperator<'_>, name: &str, change: &FeedsComman
     }
 }
 
-/// Leaves alone each shard that can still deliver all its records once, even if it is paused or failing.
-async fn reset_where_lost(operator: FeedOperator<'_>, name: &str, start: Start) -> Result<(), OperatorError> {
-    let feeds = operator.status().await?;
-    let Some(feed) = feeds.iter().find(|feed| feed.name == name && feed.kind != Kind::View) else {
-        return Err(OperatorError::Refused(format!("there is no feed {name:?} that takes orders")));
-    };
-    let lost: Vec<u32> = feed.groups.iter().filter(|at| at.is_lost).map(|at| at.group).collect();
-    // A source has no shards, and a removed feed has no cursors.
-    if feed.is_source() || feed.mode == Mode::Removed {
-        return operator.reset(name, None, start).await;
-    }
-    if lost.is_empty() {
-        return Err(OperatorError::Refused(format!(
-            "{name} is not lost, and a reset makes it skip or repeat records. To accept that, name a shard with --group, or \
-             add --even-healthy for all"
-        )));
-    }
-    if lost.len() == feed.groups.len() {
-        return operator.reset(name, None, start).await;
-    }
-    let resets = stream::iter(lost).map(|group| operator.reset(name, Some(group), start));
-    resets.buffered(RESETS_AT_ONCE).try_collect().await
-}
-
 pub(super) async fn change(cluster: &Cluster, change: FeedsCommand) -> Result<Answer, Failure> {
     let operator = FeedOperator::new(&cluster.operator);
     let (verb, feed, effect, result) = match &change {
@@ -281,9 +252,9 @@ pub(super) async fn change(cluster: &Cluster, change: FeedsCommand) -> Result<An
             operator.skip(feed, *group, *record).await,
         ),
         FeedsCommand::Reset { feed, from, group, even_healthy } => {
-            let reset = async |start| match group.is_some() || *even_healthy {
-                true => operator.reset(feed, *group, start).await,
-                false => reset_where_lost(operator, feed, start).await,
+            let reset = async |start| match *even_healthy {
+                true => operator.reset_even_healthy(feed, start).await,
+                false => operator.reset(feed, *group, start).await,
             };
             let (result, text) = match from {
                 Beginning::First => (reset(Start::First).await, "with the first record"),

@@ -5,17 +5,21 @@ mod deletion;
 mod orders;
 mod at_fork;
 
+use futures_util::{StreamExt, TryStreamExt, stream};
 use lovebird_core::client::operator::{Operator, OperatorError};
 use lovebird_core::format::codec::{Bincode, Codec, Data};
 use lovebird_core::ports::runtime;
 use serde::{Deserialize, Serialize};
 
-use crate::Start;
 use crate::delivery::registry::Order;
 use crate::delivery::status::FeedStatus;
+use crate::{Kind, Mode, Start};
 pub(crate) use deletion::reason_to_keep;
 pub(crate) use node::{answer, publish_figures};
 pub(crate) use orders::obey;
+
+/// A reset of one group can take a second.
+const RESETS_AT_ONCE: usize = 32;
 
 /// A new release adds a variant if it needs another answer.
 #[derive(Serialize, Deserialize)]
@@ -81,10 +85,42 @@ impl<'a> FeedOperator<'a> {
         self.order(feed, Order::Skip { group, record }).await
     }
 
-    /// Begins a feed again, in one group or in all. **The destination then gets records a second time, or misses some.** With
-    /// [`Start::Now`], it gets every record after this call. [`Start::First`] is refused if a log no longer has its first record.
+    /// Begins a feed again, in one group or in all in which it is lost. **The destination then gets records a second time, or misses
+    /// some.** With [`Start::Now`], it gets every record after this call. [`Start::First`] is refused if a log no longer has its first
+    /// record.
+    ///
+    /// Without a group, the call leaves alone each group that can still deliver all its records once, even if it is paused or failing.
+    /// It is refused if no group is lost. A source and a removed feed are always reset as a whole.
     pub async fn reset(self, feed: &str, group: Option<u32>, start: Start) -> Result<(), OperatorError> {
-        self.order(feed, Order::Reset { group, start }).await
+        if group.is_some() {
+            return self.order(feed, Order::Reset { group, start }).await;
+        }
+        let feeds = self.status().await?;
+        let Some(status) = feeds.iter().find(|status| status.name == feed && status.kind != Kind::View)
+        else {
+            return Err(OperatorError::Refused(format!("there is no feed {feed:?} that takes orders")));
+        };
+        // A source has no groups, and a removed feed has no cursors.
+        if status.is_source() || status.mode == Mode::Removed {
+            return self.reset_even_healthy(feed, start).await;
+        }
+        let lost: Vec<u32> = status.groups.iter().filter(|at| at.is_lost).map(|at| at.group).collect();
+        if lost.is_empty() {
+            return Err(OperatorError::Refused(format!(
+                "{feed} is not lost, and a reset makes it skip or repeat records. To accept that, name a shard with --group, or \
+                 add --even-healthy for all (in Rust, call `reset_even_healthy`)"
+            )));
+        }
+        if lost.len() == status.groups.len() {
+            return self.reset_even_healthy(feed, start).await;
+        }
+        let reset = |group: u32| self.order(feed, Order::Reset { group: Some(group), start });
+        stream::iter(lost).map(reset).buffered(RESETS_AT_ONCE).try_collect().await
+    }
+
+    /// Like [`FeedOperator::reset`], in all groups. **The healthy ones then skip or repeat records, too.**
+    pub async fn reset_even_healthy(self, feed: &str, start: Start) -> Result<(), OperatorError> {
+        self.order(feed, Order::Reset { group: None, start }).await
     }
 
     /// Lets a feed that is lost go on with the first record after the last restore or rescue, in one group or in all in which it is

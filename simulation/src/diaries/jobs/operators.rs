@@ -55,7 +55,9 @@ pub(super) async fn operate(clients: &Clients<'_>, number: u64, live: &Cell<u32>
                 Action::Compare => return jobs.compare(JOB, version, QUERY).await.map(Some),
                 Action::Switch => jobs.switch(JOB, version).await.map(|()| live.set(version))?,
                 Action::Delete => jobs.delete(JOB, version).await?,
-                Action::ResetMirror => FeedOperator::new(&operator).reset(MIRROR, None, Start::State).await?,
+                Action::ResetMirror => {
+                    FeedOperator::new(&operator).reset_even_healthy(MIRROR, Start::State).await?
+                }
             }
             Ok(None)
         };

@@ -115,7 +115,7 @@ async fn a_reset_of_one_of_two_feeds_fills_a_gap_and_repeats_no_row() {
     let loaded = || db.shows("SELECT _feed, sum(_value) FROM t GROUP BY 1", json!(["a", 14, "b", 14]));
     loaded().await;
     db.run("DELETE FROM t WHERE _feed = 'a' AND _item = 1");
-    FeedOperator::new(&cluster.operator()).reset("a", None, Start::First).await.unwrap();
+    FeedOperator::new(&cluster.operator()).reset_even_healthy("a", Start::First).await.unwrap();
     loaded().await;
 }
 
@@ -270,6 +270,6 @@ async fn a_mirror_follows_its_table_through_an_upgrade_and_a_rollback() {
     // A fresh copy also removes a row whose delete the feed has missed.
     db.run("UPDATE t SET _row = x'00' WHERE age = 21");
     users.delete(&key(2)).await.unwrap();
-    FeedOperator::new(&cluster.operator()).reset("load", None, Start::State).await.unwrap();
+    FeedOperator::new(&cluster.operator()).reset_even_healthy("load", Start::State).await.unwrap();
     db.shows(rows, json!([3, 30, "Oslo"])).await;
 }

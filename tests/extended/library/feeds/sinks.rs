@@ -131,7 +131,7 @@ async fn sqlite_names_a_missing_folder_and_clears_its_table_at_a_reset() {
     assert!(error.starts_with(&format!("cannot open {}", path.display())), "{error}");
     std::fs::create_dir(path.parent().unwrap()).unwrap();
     cluster.feeds_delivered().await;
-    FeedOperator::new(&cluster.operator()).reset("report", None, Start::First).await.unwrap();
+    FeedOperator::new(&cluster.operator()).reset_even_healthy("report", Start::First).await.unwrap();
     cluster.client().propose(sell([3])).await.unwrap();
     cluster.feeds_delivered().await;
     assert_eq!(in_sqlite(&path)[&0], [1, 2, 3]);

@@ -283,7 +283,7 @@ async fn after_a_split_a_sink_is_first_reset_as_a_whole() {
 
     let error = FeedOperator::new(&operator).reset("report", Some(1), Start::State).await.unwrap_err();
     assert!(error.to_string().contains("reset all its groups"), "{error}");
-    FeedOperator::new(&operator).reset("report", None, Start::State).await.unwrap();
+    FeedOperator::new(&operator).reset_even_healthy("report", Start::State).await.unwrap();
     let reported = async || Numbers::from([0, 1].map(|group| (group, sink.read(group, Vec::clone))));
     becomes(numbers_in(&shops).await, reported).await;
     FeedOperator::new(&operator).reset("report", Some(1), Start::State).await.unwrap();

@@ -131,7 +131,7 @@ async fn troubles_in_mid_scan<T: Backend>(size: u64) {
     assert_eq!(sink.brief(), disturbed());
     assert_eq!(mail.brief(), disturbed());
 
-    FeedOperator::new(&cluster.operator()).reset("report", None, Start::State).await.unwrap();
+    FeedOperator::new(&cluster.operator()).reset_even_healthy("report", Start::State).await.unwrap();
     let rows = rows_of(&table).await;
     until("the sink has only the live rows", || (sink.brief().len() == rows.len()).then_some(())).await;
     assert!(sink.rows() == rows);
