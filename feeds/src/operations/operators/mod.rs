@@ -5,7 +5,7 @@ mod deletion;
 mod orders;
 mod at_fork;
 
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::future::try_join_all;
 use lovebird_core::client::operator::{Operator, OperatorError};
 use lovebird_core::format::codec::{Bincode, Codec, Data};
 use lovebird_core::ports::runtime;
@@ -114,8 +114,12 @@ impl<'a> FeedOperator<'a> {
         if lost.len() == status.groups.len() {
             return self.reset_even_healthy(feed, start).await;
         }
-        let reset = |group: u32| self.order(feed, Order::Reset { group: Some(group), start });
-        stream::iter(lost).map(reset).buffered(RESETS_AT_ONCE).try_collect().await
+        for groups in lost.chunks(RESETS_AT_ONCE) {
+            let reset = |group: u32| self.order(feed, Order::Reset { group: Some(group), start });
+            let resets = Vec::from_iter(groups.iter().copied().map(reset));
+            try_join_all(resets).await?;
+        }
+        Ok(())
     }
 
     /// Like [`FeedOperator::reset`], in all groups. **The healthy ones then skip or repeat records, too.**
