@@ -27,7 +27,8 @@ pub trait Sink<T>: Send + Sync + 'static {
     #[doc(hidden)]
     const NEEDS_CLUSTER_NAME: bool = false;
 
-    /// The cursor that the last delivery has stored for this source, if any.
+    /// The cursor that the last delivery has stored for this source, if any. To notice that it was renamed, a new feed may also ask
+    /// for the cursor of another feed.
     fn cursor(&self, source: &SourceId) -> impl Future<Output = Result<Option<Cursor>, SinkError>> + Send;
 
     /// Does all this in one durable transaction, or none of it:

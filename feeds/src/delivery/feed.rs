@@ -20,7 +20,7 @@ pub(crate) const HOLD_BYTES: u64 = 1 << 30;
 /// A source with a destination and a name. Pass it to `NodeBuilder::feed` on all nodes, or to `feeds::run`.
 ///
 /// The name has up to 64 ASCII letters, digits, `-`, `_` and `.`. The cursors belong to the name, so a feed with a new name is a new feed,
-/// unless you call [`Feed::formerly`]. A link that looks like a renamed one does not begin.
+/// unless you call [`Feed::formerly`]. A feed that looks like a renamed one does not begin.
 #[derive(Clone)]
 #[must_use = "a feed does nothing until a node or `feeds::run` has it"]
 #[doc(alias("cdc", "outbox", "connector"))]
@@ -29,7 +29,7 @@ pub struct Feed {
     pub(crate) name: String,
     /// The name that operators see, if it is another one.
     pub(crate) new_name: Option<String>,
-    /// Whether a new link begins even if it looks like a renamed one.
+    /// Whether a new feed begins even if it looks like a renamed one.
     pub(crate) may_repeat: bool,
     pub(crate) definition: Definition,
     pub(crate) start: Start,
@@ -88,11 +88,12 @@ impl Feed {
         Feed { new_name: Some(self.shown_name().to_owned()), name: first_name.into(), ..self }
     }
 
-    /// Lets a new link begin although the cluster knows another link with the same source and target, which this program lacks. If both
-    /// make the same commands, **the target gets them twice**. Without this call, the new link waits, and its status says why.
+    /// Lets a new feed begin although it looks like a renamed one: the cluster knows a feed with the same source, which this program
+    /// lacks, and which may have the same destination. If it has, **the destination gets the records twice**. Without this call, the
+    /// new feed waits, and its status says why.
     ///
-    /// Delete the call once the link has begun, so that it does not hide a later change of the name.
-    pub fn allow_repeated_commands(self) -> Feed {
+    /// Delete the call once the feed has begun, so that it does not hide a later change of the name.
+    pub fn allow_repeats(self) -> Feed {
         Feed { may_repeat: true, ..self }
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use lovebird_core::format::position::Position;
 use lovebird_core::ports::runtime::Instant;
 
@@ -54,6 +55,10 @@ impl<T, K> ExactlyOnce<T, K> {
 impl<T: Send + 'static, K: Sink<T>> Outlet for ExactlyOnce<T, K> {
     fn rehearse(&self, source: &SourceId, input: Input, _: u32) -> Result<Proposals, Failure> {
         self.decoder.items(source, input).map(|_| Proposals::new())
+    }
+
+    fn has_cursor(self: Arc<Self>, source: SourceId) -> BoxFuture<'static, Result<bool, Failure>> {
+        async move { Ok(self.sink.cursor(&source).await?.is_some()) }.boxed()
     }
 
     fn open(self: Arc<Self>, lane: Surroundings) -> Box<dyn Pipe> {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use lovebird_core::client::subscription::reader::RawRecord;
 use lovebird_core::error::SubscribeError;
 use lovebird_core::format::era::Fork;
@@ -36,6 +37,11 @@ pub(crate) trait Outlet: Any + Send + Sync {
     /// Decodes a batch, but delivers nothing. A link returns what it would propose to so many groups.
     fn rehearse(&self, _source: &SourceId, _input: Input, _groups: u32) -> Result<Proposals, Failure> {
         Ok(Proposals::new())
+    }
+
+    /// Whether a sink has a cursor for this source, which may be that of another feed. Run the future on the feed's thread.
+    fn has_cursor(self: Arc<Self>, _source: SourceId) -> BoxFuture<'static, Result<bool, Failure>> {
+        Box::pin(std::future::ready(Ok(false)))
     }
 
     /// Whether the destination is a part of the cluster, and stores the whole cursor. A backup then has that cursor.

@@ -222,7 +222,7 @@ impl<S: StateMachine<Command: Keyed>> JobVersion<S> {
     pub fn output_to<E: Data + Keyed>(self, topic: &str) -> Self {
         // The name follows from the source and the target, so the link has never had another one.
         self.output(&format!("to-{topic}"), |name, events: Source<_, E>| {
-            events.link::<Topic<E>, _>(name, topic, Some).allow_repeated_commands()
+            events.link::<Topic<E>, _>(name, topic, Some).allow_repeats()
         })
     }
 

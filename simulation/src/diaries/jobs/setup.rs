@@ -132,7 +132,9 @@ impl Setup {
         }
         if *lock(&self.build) != Build::First {
             let sink = self.outside.sink(self.mirror.clone());
-            plan.add(changes::<Pages>(PAGES).exactly_once(MIRROR, sink).batch_records(shape.batch_records));
+            // The search for a feed's former name would shift the timing of the saved plans.
+            let mirror = changes::<Pages>(PAGES).exactly_once(MIRROR, sink).allow_repeats();
+            plan.add(mirror.batch_records(shape.batch_records));
         }
         definitions
             .push(GroupDefinition::new(IMPORTS, IMPORT_GROUPS, |_: &Group| Topic::<String>::default()));
@@ -153,7 +155,7 @@ impl Setup {
             return version.output_to::<Output>(REPORTS);
         }
         version.output::<Output>("sink", |name, events| {
-            events.exactly_once(name, self.outside.sink(self.sink.clone()))
+            events.exactly_once(name, self.outside.sink(self.sink.clone())).allow_repeats()
         })
     }
 }

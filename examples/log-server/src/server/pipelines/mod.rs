@@ -4,7 +4,7 @@ pub mod file;
 
 use std::time::UNIX_EPOCH;
 
-use lovebird::feeds::{ItemId, LiveFeeds, SinkError, commands};
+use lovebird::feeds::{Feed, ItemId, LiveFeeds, SinkError, commands};
 use lovebird::security::Secret;
 use lovebird::tables::changes;
 use lovebird::{Client, Read, StartError};
@@ -65,6 +65,8 @@ impl Pipeline {
         let records = commands::<Topic>(log.groups()).starting_with_oldest();
         let changes = changes::<Table>(log.groups());
         let id = log.clone();
+        // The catalog knows each destination, and has already refused a pipeline that would repeat another.
+        let add = |feed: Feed| feeds.add(feed.allow_repeats());
         match (&self.outside, self.webhook.clone()) {
             (Outside::Source { table, .. }, _) => {
                 let rows = mirror::<Value>(name, self.url.clone(), table).with_any_row();
@@ -75,7 +77,7 @@ impl Pipeline {
                     .iter()
                     .fold(Load::new(self.url.clone(), table), |load, schema| load.in_schema(schema));
                 let schema = move || schema_of(catalog.clone(), id.clone());
-                feeds.add(match log.kind {
+                add(match log.kind {
                     Kind::Topic => {
                         load.json_records(name, records, |record| (record.key, record.value), schema)
                     }
@@ -84,7 +86,7 @@ impl Pipeline {
             }
             (Outside::Webhook, webhook) => {
                 let webhook = webhook.expect("the file gives each webhook its URL");
-                feeds.add(match log.kind {
+                add(match log.kind {
                     Kind::Topic => webhook.at_least_once(name, records, move |item, record| {
                         element(&id, item, record.key, record.value)
                     }),
