@@ -34,8 +34,6 @@ mod handle;
 mod arrival;
 mod run;
 mod lines;
-#[cfg(any(feature = "axum", feature = "serve"))]
-pub(crate) mod names;
 #[cfg(feature = "probes")]
 mod probes;
 #[cfg(feature = "probes")]

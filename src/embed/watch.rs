@@ -8,10 +8,11 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
 use futures_util::stream::{self, StreamExt};
+use lovebird_input::names;
 use serde::Serialize;
 
 use super::events::{self, Beginning, Item, Log, Records};
-use super::{Failure, NodeHandle, names};
+use super::{Failure, NodeHandle};
 use crate::subscriptions::Output;
 use crate::{Client, Data, Service};
 

@@ -6,11 +6,11 @@ use axum::extract::{FromRequestParts, Query};
 use axum::http::request::Parts;
 use axum::http::{Extensions, StatusCode, Uri};
 use lovebird_core::ports::access::Rejection;
+use lovebird_input::names::unknown_parameter;
 use serde::de::value::MapDeserializer;
 use serde::de::{self, DeserializeOwned, Deserializer, IntoDeserializer, Visitor};
 
 use super::Failure;
-use crate::embed::names::unknown_parameter;
 
 /// The parameters of a [`Call`](super::Call), which each route takes.
 const COMMON: [&str; 7] = ["timeout_ms", "read", "at-least", "at_least", "at", "group", "key"];

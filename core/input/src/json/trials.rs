@@ -97,7 +97,7 @@ impl Trials<'_> {
         recording(|| (self.reader)(&watch, self.json));
         let told = watch.names.unwrap_or_default().into_inner().into_iter().map(str::to_owned);
         let mut names: Vec<String> = told.chain(guesses(unknown)).chain(others).collect();
-        names.sort_by_cached_key(|name| crate::embed::names::distance(unknown, name));
+        names.sort_by_cached_key(|name| crate::names::distance(unknown, name));
 
         // One trial tests many names: the type notices their poison if it knows any of them.
         let counts = Vec::from_iter(1..=names.len());

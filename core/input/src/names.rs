@@ -7,12 +7,12 @@ pub(crate) fn distance(given: &str, known: &str) -> (usize, usize) {
 }
 
 /// Whether `given` is another name than `known`, but so near that it is probably meant.
-pub(crate) fn is_slip(given: &str, known: &str) -> bool {
+pub fn is_slip(given: &str, known: &str) -> bool {
     given != known && given.len() <= 2 * known.len() && distance(given, known).0 <= known.len() / 3
 }
 
 /// The sentence for a parameter that a route does not take.
-pub(crate) fn unknown_parameter<'a>(given: &str, known: impl IntoIterator<Item = &'a str>) -> String {
+pub fn unknown_parameter<'a>(given: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     let given = format!("{given:.50}");
     let nearest = known.into_iter().min_by_key(|known| distance(&given, known));
     let hint = nearest.map(|nearest| format!(" (the nearest known one is `{nearest}`)")).unwrap_or_default();

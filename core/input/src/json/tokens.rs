@@ -5,7 +5,7 @@ use std::iter;
 use std::ops::Range;
 
 /// The places of the strings, numbers, words and brackets. The text need not be valid.
-pub(super) fn tokens(json: &[u8]) -> impl Iterator<Item = Range<usize>> {
+pub fn tokens(json: &[u8]) -> impl Iterator<Item = Range<usize>> {
     let is_gap = |byte: &u8| matches!(byte, b',' | b':') || byte.is_ascii_whitespace();
     let is_bracket = |byte: &u8| matches!(byte, b'[' | b']' | b'{' | b'}');
     let mut at = 0;
@@ -32,7 +32,7 @@ pub(super) fn is_name(json: &[u8], token: &Range<usize>) -> bool {
 }
 
 /// The text of a string, without its quotes and escapes.
-pub(super) fn unquoted(string: &[u8]) -> Cow<'_, str> {
+pub fn unquoted(string: &[u8]) -> Cow<'_, str> {
     match string {
         [b'"', text @ .., b'"'] if !text.contains(&b'\\') => String::from_utf8_lossy(text),
         _ => serde_json::from_slice::<String>(string).unwrap_or_default().into(),
@@ -40,7 +40,7 @@ pub(super) fn unquoted(string: &[u8]) -> Cow<'_, str> {
 }
 
 /// The token, if it is a number.
-pub(super) fn as_number(token: &[u8]) -> Option<&str> {
+pub fn as_number(token: &[u8]) -> Option<&str> {
     matches!(token.first(), Some(b'-' | b'0'..=b'9')).then(|| str::from_utf8(token).ok()).flatten()
 }
 
