@@ -184,6 +184,8 @@ mod tests {
         }
         let error = extract::<Page>("aftr=a").unwrap_err();
         assert!(error.contains("`aftr` (the nearest known one is `after`)"), "{error}");
+        let error = extract::<Page>("colour=a").unwrap_err();
+        assert!(error.contains("`colour` (known: `after`, `at`, "), "{error}");
         assert!(extract::<Search>("after=a&aftr=a").err().unwrap().contains("unknown parameter `aftr`"));
         assert!(extract::<()>("timeoutMs=5").unwrap_err().contains("`timeout_ms`"));
         assert_eq!(extract::<BTreeMap<String, String>>("any=a").unwrap()["any"], "a");

@@ -134,7 +134,25 @@ fn an_unknown_field_is_refused_with_the_nearest_one_in_each_form() {
             assert_refused::<Value>(&format!(r#""{name}":{value},"value":{{"{name}":1}}"#), &cause);
         }
     }
-    assert_refused::<u8>(r#""value":1,"something_else":1"#, "unknown field `something_else`");
+}
+
+#[test]
+fn a_field_that_is_near_to_none_gets_no_suggestion() {
+    assert_refused::<u8>(r#""value":1,"colour":1"#, "unknown field `colour`");
+    for (text, refusal) in in_each_form::<u8>(r#""value":1,"colour":1"#) {
+        assert!(!refusal.unwrap().contains("nearest"), "{text}");
+    }
+    // The list is that of the struct in which the field stands, whatever has come before.
+    let of_item = ["`max_count`, `note`, ", "`value`)"];
+    for text in [r#"{"value":{"type":"Stop"},"colour":1}"#, r#"{"colour":1,"value":{"type":"Stop"}}"#] {
+        let error = refusal::<Item<Internal<u8>>>(text).unwrap();
+        assert!(
+            error.contains("`colour` (known: ") && of_item.iter().all(|it| error.contains(it)),
+            "{error}"
+        );
+    }
+    let error = refusal::<Item<Internal<u8>>>(r#"{"value":{"type":"Stop","colour":1}}"#).unwrap();
+    assert!(error.contains("unknown field `colour` at line"), "{error}");
 }
 
 #[test]

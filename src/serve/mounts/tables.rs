@@ -38,9 +38,10 @@ pub(super) fn routes<K: TableKey, V: Data>(mount: &Mount) -> Router<TableApp<K, 
 
 /// A key that is a text stands in the URL as it is, and any other key as JSON.
 fn parse<K: TableKey>(text: &str) -> Result<K, Failure> {
-    serde_json::from_value(text.into())
-        .or_else(|_| lovebird_input::json::from_slice(text.as_bytes()).map_err(|mistake| mistake.error))
-        .map_err(|error| Failure::invalid(format!("invalid key in the URL: {error}")))
+    let read = |json: &str| lovebird_input::json::from_slice::<K>(json.as_bytes());
+    read(&serde_json::Value::from(text).to_string())
+        .or_else(|_| read(text))
+        .map_err(|mistake| Failure::invalid(format!("invalid key in the URL: {}", mistake.error)))
 }
 
 fn key_in<K: TableKey>(path: KeyInPath) -> Result<K, Failure> {

@@ -9,6 +9,7 @@ mod feeds;
 mod generated_code;
 mod guide;
 mod jobs;
+mod numbers;
 mod on_disk;
 #[path = "../../promises/mod.rs"]
 mod promises;

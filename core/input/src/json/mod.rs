@@ -4,7 +4,8 @@
 //! 2. serde_json reads the text, *watched* by a wrapper. For plain structs and enums, that is all.
 //! 3. If the type has skipped a value, or hidden one in a buffer, a *survey* finds out by *trials* what has become of each part.
 
-mod numbers;
+pub mod decimals;
+pub mod numbers;
 mod objection;
 mod survey;
 pub mod tokens;
@@ -14,7 +15,7 @@ mod watched;
 use std::any::type_name;
 use std::fmt::Display;
 
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, Deserializer};
 
 use crate::names;
 use numbers::Risks;
@@ -58,6 +59,24 @@ pub fn from_slice<T: DeserializeOwned>(json: &[u8]) -> Result<T, Mistake> {
         survey::check(kind, Trials { json, reader, usual: &reasons, count: 0 })?;
     }
     Ok(value)
+}
+
+/// The first two steps alone, for a caller that can show a text to its type only once, and lets the type skip fields.
+///
+/// Behind one of serde's buffers, this finds only the numbers that serde_json itself rounds.
+pub struct ExactNumbers<'a>(Watch<'a>);
+
+impl<'a> ExactNumbers<'a> {
+    /// Scans the text. Fails if it has a private name of serde_json.
+    pub fn of(json: &'a [u8]) -> serde_json::Result<Self> {
+        let risks = scan(json).map_err(|mistake| mistake.error)?;
+        Ok(ExactNumbers(Watch { risks, ..Watch::default() }))
+    }
+
+    /// Wraps serde_json's deserializer for the same text. The result fails where the type would round a number.
+    pub fn over<'de>(&self, deserializer: impl Deserializer<'de>) -> impl Deserializer<'de> {
+        self.0.over(deserializer)
+    }
 }
 
 fn scan(json: &[u8]) -> Result<Risks<'_>, Mistake> {

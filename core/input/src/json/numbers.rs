@@ -13,8 +13,10 @@ const DIGITS_MAX: usize = 800;
 
 /// A type that has asked for a float.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Float {
+pub enum Float {
+    /// `f32`.
     Single,
+    /// `f64`.
     Double,
 }
 
@@ -36,7 +38,8 @@ impl Float {
         }
     }
 
-    pub(super) fn check(self, number: &str) -> Result<(), String> {
+    /// Fails if this type would round the number.
+    pub fn check(self, number: &str) -> Result<(), String> {
         match self {
             _ if self.holds(number) => Ok(()),
             Float::Single => Err(rounding(number, number.parse::<f32>().unwrap_or_default())),
@@ -47,18 +50,18 @@ impl Float {
 
 fn rounding(number: &str, float: impl std::fmt::Debug) -> String {
     format!(
-        "the number {number:.60} would be rounded to {float:?}: send that number, or a string if the type takes one"
+        "the number {number:.60} would be rounded to {float:?}: use that number, or a string if the type takes one"
     )
 }
 
 /// The digits of a number, without the zeros at their ends.
-fn digits(number: &str) -> String {
+pub(super) fn digits(number: &str) -> String {
     let mantissa = number.chars().take_while(|letter| !matches!(letter, 'e' | 'E'));
     String::from_iter(mantissa.filter(char::is_ascii_digit)).trim_matches('0').to_owned()
 }
 
 /// A float that keeps this many digits keeps each number for which this is true.
-fn is_short(number: &str, digits: u32) -> bool {
+pub(super) fn is_short(number: &str, digits: u32) -> bool {
     number.len() <= digits as usize && !number.contains(['e', 'E'])
 }
 
@@ -69,6 +72,14 @@ fn is_shortest(number: &str, float: f64) -> bool {
     let of_json = serde_json::Number::from_f64(float).map(|float| float.to_string());
     of_json.is_some_and(|text| text == number || digits(&text) == written)
         || float.is_finite() && digits(&format!("{float:e}")) == written
+}
+
+/// The float that serde_json makes of a number, if that would come back with other digits. A `serde_json::Value` keeps any other number.
+pub fn as_other_float(number: &str) -> Option<f64> {
+    if is_short(number, f64::DIGITS) {
+        return None;
+    }
+    as_float(number).filter(|float| !is_shortest(number, *float))
 }
 
 /// The numbers of a JSON text that would come back with other digits as an `f64`. The key is the bit pattern of that float.
@@ -86,10 +97,7 @@ struct Risk<'a> {
 impl<'a> Risks<'a> {
     /// Looks at the next number of the text.
     pub(super) fn add(&mut self, number: &'a str) {
-        if is_short(number, f64::DIGITS) {
-            return;
-        }
-        if let Some(float) = as_float(number).filter(|float| !is_shortest(number, *float)) {
+        if let Some(float) = as_other_float(number) {
             let first = Risk { number, is_float: true, harmless: Cell::new(0) };
             let risk = self.0.entry(float.to_bits()).or_insert(first);
             if !Float::Double.holds(number) {
@@ -123,7 +131,7 @@ impl<'a> Risks<'a> {
 }
 
 /// The float that serde_json makes of a number, unless it reads an integer.
-fn as_float(number: &str) -> Option<f64> {
+pub(super) fn as_float(number: &str) -> Option<f64> {
     let is_integer = number.parse::<i64>().is_ok() || number.parse::<u64>().is_ok();
     if is_integer { None } else { number.parse().ok() }
 }

@@ -17,15 +17,15 @@ pub(super) enum Reason {
 }
 
 thread_local! {
-    /// serde creates an error without any context, so there is no other place for these.
-    static REASONS: RefCell<Vec<Reason>> = const { RefCell::new(Vec::new()) };
+    /// serde creates an error without any context, so there is no other place for these. `None` outside a recording.
+    static REASONS: RefCell<Option<Vec<Reason>>> = const { RefCell::new(None) };
 }
 
 /// Also returns the reasons of all objections that `read` has raised.
 pub(super) fn recording<T>(read: impl FnOnce() -> T) -> (T, Vec<Reason>) {
-    REASONS.with_borrow_mut(Vec::clear);
+    REASONS.set(Some(Vec::new()));
     let result = read();
-    (result, REASONS.take())
+    (result, REASONS.take().unwrap_or_default())
 }
 
 /// Has the same text as serde_json's error.
@@ -34,7 +34,11 @@ pub(super) struct Objection(pub(super) serde_json::Error);
 
 impl Objection {
     fn new(reason: Reason, error: serde_json::Error) -> Objection {
-        REASONS.with_borrow_mut(|reasons| reasons.push(reason));
+        REASONS.with_borrow_mut(|reasons| {
+            if let Some(reasons) = reasons {
+                reasons.push(reason);
+            }
+        });
         Objection(error)
     }
 }

@@ -7,10 +7,10 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, RandomState};
 
-use super::Mistake;
 use super::numbers::Float;
 use super::tokens::{Outline, as_number, unquoted};
 use super::trials::{Role, Target, Trials};
+use super::{Mistake, decimals};
 
 /// A thread forgets its verdicts when it has this many.
 const VERDICTS_MAX: usize = 1 << 14;
@@ -93,6 +93,7 @@ impl<'a> Survey<'a> {
         match text[0] {
             b'{' => self.check_object(value, place, depth),
             b'[' => self.check_array(value, place, depth),
+            b'"' => self.check_string(value, place),
             _ => as_number(text).map_or(Ok(()), |number| self.check_number(value, number, place)),
         }
     }
@@ -169,20 +170,49 @@ impl<'a> Survey<'a> {
         let own = self.step(place, "number");
         let is_kept = match self.verdicts.targets.get(&own) {
             Some(Target::Float(float)) => float.holds(number),
+            Some(Target::Decimal) => decimals::holds_number(number),
             Some(Target::Any | Target::Other) => true,
-            None => Float::Single.holds(number) && Float::Double.holds(number),
+            None => {
+                Float::Single.holds(number) && Float::Double.holds(number) && decimals::holds_number(number)
+            }
         };
         if is_kept {
             return Ok(());
         }
         let span = self.outline.span(value);
-        let target = self.trials.target_of_number(span.clone());
+        let target = self.trials.target_of_scalar(span.clone());
         self.verdicts.targets.insert(own, target);
         match target {
             Target::Float(float) => {
                 float.check(number).map_err(|text| Mistake::at(self.json, span.start, text))
             }
-            Target::Any | Target::Other => Ok(()),
+            Target::Decimal if !decimals::holds_number(number) => {
+                Err(Mistake::at(self.json, span.start, decimals::rounding(number)))
+            }
+            Target::Decimal | Target::Any | Target::Other => Ok(()),
+        }
+    }
+
+    /// Only a decimal rounds a string.
+    fn check_string(&mut self, value: usize, place: Place) -> Result<(), Mistake> {
+        let quoted = self.text(value);
+        if !matches!(quoted, [_, b'0'..=b'9' | b'+' | b'-' | b'.' | b'\\', ..]) {
+            return Ok(());
+        }
+        let text = unquoted(quoted);
+        if decimals::holds_string(&text) {
+            return Ok(());
+        }
+        let own = self.step(place, "string");
+        if self.verdicts.targets.get(&own).is_some_and(|target| *target != Target::Decimal) {
+            return Ok(());
+        }
+        let span = self.outline.span(value);
+        let target = self.trials.target_of_scalar(span.clone());
+        self.verdicts.targets.insert(own, target);
+        match target {
+            Target::Decimal => Err(Mistake::at(self.json, span.start, decimals::rounding(&text))),
+            _ => Ok(()),
         }
     }
 
@@ -191,9 +221,7 @@ impl<'a> Survey<'a> {
         let field = shown(name);
         let others = self.outline.names(object).take(SHOWN_MAX).map(shown).collect();
         let at = self.outline.span(name).start;
-        let nearest = self.trials.nearest(&field, at, others);
-        let hint =
-            nearest.map(|nearest| format!(" (the nearest known one is `{nearest}`)")).unwrap_or_default();
+        let hint = self.trials.hint(&field, at, others);
         let mistake = Mistake::at(self.json, at, format!("unknown field `{field}`{hint}"));
         Mistake { field: Some(field), ..mistake }
     }

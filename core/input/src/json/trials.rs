@@ -3,13 +3,14 @@
 //! For `flatten`, and for tagged and untagged enums, serde copies the input into a buffer. Nobody sees what the type takes from there.
 //! But its [objections](super::objection) show.
 
-use std::cell::RefCell;
 use std::iter;
 use std::ops::Range;
 
+use super::decimals;
 use super::numbers::Float;
 use super::objection::{Reason, recording};
 use super::watched::{POISON, Watch};
+use crate::names;
 
 /// Only a type that takes any JSON takes this.
 const MIXTURE: &[u8] = br#"[null,{"":[true]},"",0.5]"#;
@@ -40,6 +41,7 @@ pub(super) enum Target {
     /// A type that takes any JSON.
     Any,
     Float(Float),
+    Decimal,
     Other,
 }
 
@@ -75,11 +77,13 @@ impl Trials<'_> {
         })
     }
 
-    pub(super) fn target_of_number(&mut self, number: Range<usize>) -> Target {
-        let poisoned = self.run(number, POISON.as_bytes());
+    /// For a number or a string.
+    pub(super) fn target_of_scalar(&mut self, value: Range<usize>) -> Target {
+        let poisoned = self.run(value, POISON.as_bytes());
         match self.expected(&poisoned) {
             Some("f32") => Target::Float(Float::Single),
             Some("f64") => Target::Float(Float::Double),
+            Some(decimals::DESCRIPTION) => Target::Decimal,
             _ => Target::Other,
         }
     }
@@ -90,23 +94,29 @@ impl Trials<'_> {
         if mixed.is_accepted && mixed.reasons == self.usual { Target::Any } else { Target::Other }
     }
 
-    /// The name nearest to `unknown` that the type takes in its place, which is before the byte `at`. `others` are the object's names.
-    pub(super) fn nearest(&mut self, unknown: &str, at: usize, others: Vec<String>) -> Option<String> {
-        // Only a struct that is read directly tells its fields. For one behind a buffer, there are only guesses.
-        let watch = Watch { names: Some(RefCell::default()), ..Watch::default() };
-        recording(|| (self.reader)(&watch, self.json));
-        let told = watch.names.unwrap_or_default().into_inner().into_iter().map(str::to_owned);
-        let mut names: Vec<String> = told.chain(guesses(unknown)).chain(others).collect();
-        names.sort_by_cached_key(|name| crate::names::distance(unknown, name));
+    /// The [hint](names::hint) for the field `unknown`, which begins at the byte `at`. `others` are the names of its object.
+    pub(super) fn hint(&mut self, unknown: &str, at: usize, others: Vec<String>) -> String {
+        // A reading that ends before the name fails within its object. A struct that is read directly has told its fields by then.
+        let watch = Watch::default();
+        (self.reader)(&watch, &self.json[..at]);
+        let fields = watch.fields.get();
+        if !fields.is_empty() {
+            return names::hint(unknown, fields.iter().copied());
+        }
+
+        // For one behind a buffer, there are only guesses.
+        let mut near = [guesses(unknown), others].concat();
+        near.retain(|name| names::is_near(unknown, name));
+        near.sort_by_cached_key(|name| names::distance(unknown, name));
 
         // One trial tests many names: the type notices their poison if it knows any of them.
-        let counts = Vec::from_iter(1..=names.len());
+        let counts = Vec::from_iter(1..=near.len());
         let first_known = counts.partition_point(|count| {
             let member = |name: &String| format!("{}:{POISON},", serde_json::Value::from(name.as_str()));
-            let poisoned = self.run(at..at, String::from_iter(names[..*count].iter().map(member)).as_bytes());
+            let poisoned = self.run(at..at, String::from_iter(near[..*count].iter().map(member)).as_bytes());
             !self.is_noticed(&poisoned)
         });
-        names.into_iter().nth(first_known)
+        names::hint(unknown, near.get(first_known).map(String::as_str))
     }
 
     fn run(&mut self, replaced: Range<usize>, by: &[u8]) -> Outcome {

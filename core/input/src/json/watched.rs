@@ -1,8 +1,7 @@
 //! Stands between serde_json and a type, and sees what the type asks for.
 
 use std::any::type_name;
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::cell::Cell;
 use std::fmt::{self, Display};
 use std::ops::Range;
 
@@ -12,6 +11,7 @@ use serde::de::{
 };
 use serde_json::Value;
 
+use super::decimals;
 use super::numbers::{Float, Risks};
 use super::objection::Objection;
 
@@ -27,8 +27,8 @@ pub(super) struct Watch<'a> {
     pub(super) risks: Risks<'a>,
     /// The addresses of the bytes in which [`POISON`] counts.
     pub(super) changed: Range<usize>,
-    /// If set, this collects the fields of the structs.
-    pub(super) names: Option<RefCell<BTreeSet<&'static str>>>,
+    /// The fields of the innermost object that is being read, or in which the reading has failed. Only a struct tells them.
+    pub(super) fields: Cell<&'static [&'static str]>,
     /// Whether the type has skipped a value, or taken one without saying what it becomes.
     pub(super) has_doubt: Cell<bool>,
     /// Set while a float is being read.
@@ -43,16 +43,27 @@ impl Watch<'_> {
         deserializer.end().map(|()| value)
     }
 
+    /// Puts this watch between a deserializer of the text and a type.
+    pub(super) fn over<'de>(&self, deserializer: impl Deserializer<'de>) -> impl Deserializer<'de> {
+        Watched(deserializer, self)
+    }
+
     fn is_poison(&self, text: &[u8]) -> bool {
         // A `RawValue` gets the quotes, too.
         self.changed.contains(&text.as_ptr().addr())
             && [POISON, POISON.trim_matches('"')].iter().any(|poison| poison.as_bytes() == text)
     }
 
-    fn note_names(&self, fields: &'static [&'static str]) {
-        if let Some(names) = &self.names {
-            names.borrow_mut().extend(fields);
-        }
+    /// Reads what may be an object with these fields.
+    fn within<T, E: Display>(
+        &self,
+        fields: &'static [&'static str],
+        read: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, Objection> {
+        let outer = self.fields.replace(fields);
+        let value = read().map_err(Objection::custom)?;
+        self.fields.set(outer);
+        Ok(value)
     }
 
     fn check_integer(&self, integer: impl Display, size: u64) -> Result<(), String> {
@@ -109,12 +120,16 @@ impl<'de, T: Deserializer<'de>> Deserializer<'de> for Watched<'_, T> {
         if type_name::<V::Value>() != type_name::<Value>() {
             self.1.has_doubt.set(true);
         }
-        self.0.deserialize_any(Watched(visitor, self.1)).map_err(Error::custom)
+        self.1.within(&[], || self.0.deserialize_any(Watched(visitor, self.1)))
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Objection> {
+        self.1.within(&[], || self.0.deserialize_map(Watched(visitor, self.1)))
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Objection> {
         self.1.has_doubt.set(true);
-        self.0.deserialize_ignored_any(visitor).map_err(Error::custom)
+        self.1.within(&[], || self.0.deserialize_ignored_any(visitor))
     }
 
     fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Objection> {
@@ -131,8 +146,7 @@ impl<'de, T: Deserializer<'de>> Deserializer<'de> for Watched<'_, T> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Objection> {
-        self.1.note_names(fields);
-        self.0.deserialize_struct(name, fields, Watched(visitor, self.1)).map_err(Error::custom)
+        self.1.within(fields, || self.0.deserialize_struct(name, fields, Watched(visitor, self.1)))
     }
 
     pass_on_requests! {
@@ -141,7 +155,7 @@ impl<'de, T: Deserializer<'de>> Deserializer<'de> for Watched<'_, T> {
         deserialize_u8() deserialize_u16() deserialize_u32() deserialize_u64() deserialize_u128()
         deserialize_char() deserialize_str() deserialize_string()
         deserialize_bytes() deserialize_byte_buf() deserialize_option() deserialize_unit()
-        deserialize_seq() deserialize_map()
+        deserialize_seq()
         deserialize_unit_struct(name: &'static str)
         deserialize_newtype_struct(name: &'static str)
         deserialize_tuple(length: usize)
@@ -176,7 +190,8 @@ impl<'de, T: Visitor<'de>> Visitor<'de> for Watched<'_, T> {
     fn visit_f64<E: Error>(self, float: f64) -> Result<T::Value, E> {
         // A type that takes no float has the better error.
         let value = self.0.visit_f64::<Objection>(self.1.as_asked(float)).map_err(E::custom)?;
-        self.1.check_float(float).map(|()| value).map_err(E::custom)
+        self.1.check_float(float).map_err(E::custom)?;
+        decimals::check_float::<T::Value>(float).map(|()| value).map_err(E::custom)
     }
 
     fn visit_u64<E: Error>(self, integer: u64) -> Result<T::Value, E> {
@@ -193,7 +208,13 @@ impl<'de, T: Visitor<'de>> Visitor<'de> for Watched<'_, T> {
         if self.1.is_poison(text.as_bytes()) {
             return self.poison();
         }
-        self.0.visit_borrowed_str::<Objection>(text).map_err(E::custom)
+        let value = self.0.visit_borrowed_str::<Objection>(text).map_err(E::custom)?;
+        decimals::check_string::<T::Value>(text).map(|()| value).map_err(E::custom)
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<T::Value, E> {
+        let value = self.0.visit_str::<Objection>(text).map_err(E::custom)?;
+        decimals::check_string::<T::Value>(text).map(|()| value).map_err(E::custom)
     }
 
     fn visit_borrowed_bytes<E: Error>(self, bytes: &'de [u8]) -> Result<T::Value, E> {
@@ -207,7 +228,7 @@ impl<'de, T: Visitor<'de>> Visitor<'de> for Watched<'_, T> {
         visit_none() visit_unit() visit_bool(value: bool) visit_char(value: char) visit_f32(value: f32)
         visit_i8(value: i8) visit_i16(value: i16) visit_i32(value: i32) visit_i128(value: i128)
         visit_u8(value: u8) visit_u16(value: u16) visit_u32(value: u32) visit_u128(value: u128)
-        visit_str(value: &str) visit_string(value: String) visit_bytes(value: &[u8]) visit_byte_buf(value: Vec<u8>)
+        visit_string(value: String) visit_bytes(value: &[u8]) visit_byte_buf(value: Vec<u8>)
     }
 
     fn visit_some<D: Deserializer<'de>>(self, inner: D) -> Result<T::Value, D::Error> {
@@ -286,8 +307,7 @@ impl<'de, T: VariantAccess<'de>> VariantAccess<'de> for Watched<'_, T> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Objection> {
-        self.1.note_names(fields);
-        self.0.struct_variant(fields, Watched(visitor, self.1)).map_err(Error::custom)
+        self.1.within(fields, || self.0.struct_variant(fields, Watched(visitor, self.1)))
     }
 
     pass_on_requests! {

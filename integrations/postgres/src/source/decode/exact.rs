@@ -2,6 +2,9 @@
 
 use std::borrow::Cow;
 
+use lovebird_input::json::numbers::as_other_float;
+use lovebird_input::json::tokens::{as_number, tokens, unquoted};
+
 use super::forecast::Shadow;
 
 /// The deepest nesting of arrays and objects in a value. The row adds a level, and so does each record and message around it.
@@ -12,36 +15,21 @@ const RESERVED_KEY: &str = "$serde_json::private::RawValue";
 
 /// Puts quotes around each number that would be rounded. Returns `None` if a `Value` cannot hold the text even then.
 pub(super) fn respelled(json: &str) -> Option<Cow<'_, str>> {
-    let bytes = json.as_bytes();
     let mut changed = String::new();
     let mut copied = 0;
-    let mut depth = 0;
-    let mut at = 0;
-    while let Some(byte) = bytes.get(at) {
-        let start = at;
-        at += 1;
-        match byte {
-            b'[' | b'{' if depth == DEPTH_MAX => return None,
-            b'[' | b'{' => depth += 1,
-            b']' | b'}' => depth = depth.checked_sub(1)?,
-            b'"' => {
-                while *bytes.get(at)? != b'"' {
-                    at += if bytes[at] == b'\\' { 2 } else { 1 };
-                }
-                at += 1;
-                if is_reserved(&json[start..at]) {
-                    return None;
-                }
-            }
-            b'-' | b'0'..=b'9' => {
-                at +=
-                    bytes[at..].iter().take_while(|it| it.is_ascii_digit() || b"+-.eE".contains(it)).count();
-                if !is_held(&json[start..at]) {
-                    changed.extend([&json[copied..start], "\"", &json[start..at], "\""]);
-                    copied = at;
-                }
-            }
+    let mut depth = 0_usize;
+    for span in tokens(json.as_bytes()) {
+        let token = &json.as_bytes()[span.clone()];
+        match token {
+            b"[" | b"{" if depth == DEPTH_MAX => return None,
+            b"[" | b"{" => depth += 1,
+            b"]" | b"}" => depth = depth.checked_sub(1)?,
+            [b'"', b'$' | b'\\', ..] if is_reserved(token) => return None,
             _ => {}
+        }
+        if let Some(number) = as_number(token).filter(|number| as_other_float(number).is_some()) {
+            changed.extend([&json[copied..span.start], "\"", number, "\""]);
+            copied = span.end;
         }
     }
     let text = if copied == 0 { Cow::Borrowed(json) } else { Cow::Owned(changed + &json[copied..]) };
@@ -50,25 +38,8 @@ pub(super) fn respelled(json: &str) -> Option<Cow<'_, str>> {
 }
 
 /// Whether a JSON string, with its quotes, is `RESERVED_KEY`. Each letter of the key may be an escape of six bytes.
-fn is_reserved(quoted: &str) -> bool {
-    (RESERVED_KEY.len()..=6 * RESERVED_KEY.len() + 2).contains(&quoted.len())
-        && quoted[1..].starts_with(['$', '\\'])
-        && serde_json::from_str::<String>(quoted).is_ok_and(|text| text == RESERVED_KEY)
-}
-
-/// Whether a number comes back with the same digits, apart from zeros at their ends.
-fn is_held(number: &str) -> bool {
-    let digits = |text: &str| {
-        let mantissa = text.chars().take_while(|c| !"eE".contains(*c));
-        String::from_iter(mantissa.filter(char::is_ascii_digit)).trim_matches('0').to_owned()
-    };
-    number.parse::<i64>().is_ok()
-        || number.parse::<u64>().is_ok()
-        || number.parse::<f64>().is_ok_and(|float| {
-            // If two forms are equally short and near, serde_json and Rust choose different ones.
-            let is_same = |text: String| digits(&text) == digits(number);
-            is_same(format!("{float:e}")) || is_same(serde_json::Value::from(float).to_string())
-        })
+fn is_reserved(quoted: &[u8]) -> bool {
+    quoted.len() <= 6 * RESERVED_KEY.len() + 2 && unquoted(quoted) == RESERVED_KEY
 }
 
 #[cfg(test)]

@@ -22,6 +22,11 @@ pub(super) fn keeps_all<T>() -> bool {
         .contains(&type_name::<T>())
 }
 
+/// Whether `T` is the type of a forecast.
+pub(super) fn is_shadow<T>() -> bool {
+    type_name::<T>() == type_name::<Shadow>()
+}
+
 /// Has the size of a [`Value`], and reads what that would read. So it costs the same budget, but it allocates nothing.
 #[derive(Default)]
 pub(super) struct Shadow {

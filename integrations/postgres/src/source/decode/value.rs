@@ -4,10 +4,11 @@ use std::any::type_name;
 use std::borrow::Cow;
 use std::str::FromStr;
 
+use lovebird_input::json::numbers::Float;
+use lovebird_input::json::{ExactNumbers, decimals};
 use serde::Deserializer;
 use serde::de::value::SeqDeserializer;
 use serde::de::{DeserializeSeed, Error as _, IntoDeserializer, SeqAccess, Visitor};
-use serde_json::de::IoRead;
 use tokio_postgres::types::Type;
 
 use super::budget::Budget;
@@ -80,7 +81,21 @@ pub(super) struct Value<'a> {
     pub(super) budget: Option<&'a Budget>,
 }
 
-type Json<'a> = serde_json::Deserializer<IoRead<&'a [u8]>>;
+/// Passes a request on to serde_json, and fails where the type would round a number.
+macro_rules! read_json {
+    ($value:expr, $method:ident($($argument:expr),*)) => {{
+        let json = $value.text()?.as_bytes();
+        let numbers = ExactNumbers::of(json).map_err(Unfit::custom)?;
+        let mut reader = serde_json::Deserializer::from_reader(json);
+        numbers.over(&mut reader).$method($($argument),*).map_err(Unfit::custom)
+    }};
+}
+
+/// For a text that has no number at risk, or a type that keeps nothing.
+fn unchecked_json<'de, V: Visitor<'de>>(text: &str, visitor: V) -> Result<V::Value, Unfit> {
+    let mut reader = serde_json::Deserializer::from_reader(text.as_bytes());
+    reader.deserialize_any(visitor).map_err(Unfit::custom)
+}
 
 impl<'a> Value<'a> {
     fn is_null(self) -> bool {
@@ -107,8 +122,9 @@ impl<'a> Value<'a> {
         self.read(type_name::<T>(), |text| text.parse().ok())
     }
 
-    fn json<T>(self, read: impl FnOnce(&mut Json<'a>) -> serde_json::Result<T>) -> Result<T, Unfit> {
-        read(&mut Json::from_reader(self.text()?.as_bytes())).map_err(Unfit::custom)
+    fn float<T: FromStr>(self, float: Float) -> Result<T, Unfit> {
+        let number = self.number()?;
+        float.check(self.text()?).map(|()| number).map_err(Unfit::custom)
     }
 
     fn array<'de, V: Visitor<'de>>(
@@ -179,12 +195,10 @@ impl<'de> Deserializer<'de> for Value<'_> {
             Kind::Integer => visitor.visit_i64(self.number()?),
             // JSON would turn NaN and the infinities into null.
             Kind::Float if self.number::<f64>()?.is_finite() => visitor.visit_f64(self.number()?),
-            Kind::Json if !forecast::keeps_all::<V::Value>() => {
-                self.json(|json| json.deserialize_any(visitor))
-            }
+            Kind::Json if forecast::is_shadow::<V::Value>() => unchecked_json(self.text()?, visitor),
+            Kind::Json if !forecast::keeps_all::<V::Value>() => read_json!(self, deserialize_any(visitor)),
             Kind::Json | Kind::AnyJson => match exact::respelled(self.text()?) {
-                Some(text) => Value { kind: &Kind::Json, text: Some(&text), budget: None }
-                    .json(|json| json.deserialize_any(visitor)),
+                Some(text) => unchecked_json(&text, visitor),
                 None => visitor.visit_str(self.text()?),
             },
             Kind::Array { element, delimiter } => self.array(element, *delimiter, visitor),
@@ -195,11 +209,20 @@ impl<'de> Deserializer<'de> for Value<'_> {
     numbers!(
         deserialize_i8 visit_i8, deserialize_i16 visit_i16, deserialize_i32 visit_i32, deserialize_i64 visit_i64,
         deserialize_u8 visit_u8, deserialize_u16 visit_u16, deserialize_u32 visit_u32, deserialize_u64 visit_u64,
-        deserialize_i128 visit_i128, deserialize_u128 visit_u128, deserialize_f32 visit_f32, deserialize_f64 visit_f64
+        deserialize_i128 visit_i128, deserialize_u128 visit_u128
     );
+
+    fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unfit> {
+        visitor.visit_f32(self.float(Float::Single)?)
+    }
+
+    fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unfit> {
+        visitor.visit_f64(self.float(Float::Double)?)
+    }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unfit> {
         let text = self.text()?;
+        decimals::check_string::<V::Value>(text).map_err(Unfit::custom)?;
         let timestamp = if *self.kind == Kind::Timestamp { text::rfc_3339(text) } else { None };
         visitor.visit_str(&timestamp.map_or(Cow::Borrowed(text), Cow::Owned))
     }
@@ -230,7 +253,7 @@ impl<'de> Deserializer<'de> for Value<'_> {
         visitor: V,
     ) -> Result<V::Value, Unfit> {
         match (self.kind, self.text) {
-            (Kind::Json, Some(_)) => self.json(|json| json.deserialize_newtype_struct(name, visitor)),
+            (Kind::Json, Some(_)) => read_json!(self, deserialize_newtype_struct(name, visitor)),
             _ => visitor.visit_newtype_struct(self),
         }
     }
@@ -268,7 +291,7 @@ impl<'de> Deserializer<'de> for Value<'_> {
         visitor: V,
     ) -> Result<V::Value, Unfit> {
         match self.kind {
-            Kind::Json => self.json(|json| json.deserialize_enum(name, variants, visitor)),
+            Kind::Json => read_json!(self, deserialize_enum(name, variants, visitor)),
             _ => visitor.visit_enum(self.text()?.into_deserializer()),
         }
     }
