@@ -12,6 +12,7 @@ mod json;
 #[cfg(target_os = "linux")]
 mod on_disk;
 mod openapi;
+mod readme;
 #[cfg(target_os = "linux")]
 mod surroundings;
 mod table;

@@ -5,6 +5,7 @@
 #![allow(missing_docs, unreachable_pub)]
 
 mod bank;
+mod counter;
 mod guide;
 mod ledger;
 mod market;
@@ -29,6 +30,7 @@ type Main = fn() -> ExitCode;
 
 const SUBCOMMANDS: &[(&str, Main)] = &[
     ("bank", bank::main),
+    ("counter", counter::main),
     ("guide", guide::MAIN),
     ("ledger", ledger::main),
     ("market", market::main),
