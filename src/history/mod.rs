@@ -60,13 +60,21 @@ impl Subject {
             encode_query: |text| {
                 let query = parse::<S::Query>(text);
                 #[cfg(feature = "serve")]
-                let query = query.or_else(|error| serde_json::from_str(text).map_err(|_| error));
+                let query = query.or_else(|error| json_query(text, error));
                 Values::<S>::encode(Values::<S>::NEWEST, &query?).map_err(|error| error.0)
             },
             describe_answer: Values::<S>::describe::<S::Answer>,
             outline_reply: Values::<S>::outline_reply,
         }
     }
+}
+
+/// Reads a query as the server does. `of_ron` is the error of its first reading, and stands unless the text is JSON.
+#[cfg(feature = "serve")]
+fn json_query<Q: serde::de::DeserializeOwned>(text: &str, of_ron: String) -> Result<Q, String> {
+    lovebird_input::json::from_slice(text.as_bytes()).map_err(|mistake| {
+        if serde_json::from_str::<Q>(text).is_ok() { mistake.error.to_string() } else { of_ron }
+    })
 }
 
 /// The debugger of a program with several services. `--group` chooses among them.

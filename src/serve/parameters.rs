@@ -7,6 +7,7 @@ use axum::http::request::Parts;
 use axum::http::{Extensions, StatusCode, Uri};
 use lovebird_core::ports::access::Rejection;
 use lovebird_input::names::unknown_parameter;
+use lovebird_input::parameters::check_number;
 use serde::de::value::MapDeserializer;
 use serde::de::{self, DeserializeOwned, Deserializer, IntoDeserializer, Visitor};
 
@@ -18,7 +19,8 @@ const COMMON: [&str; 7] = ["timeout_ms", "read", "at-least", "at_least", "at", "
 /// The URL parameters of your own route, as an argument of its handler. It reads them like axum's `Query`.
 ///
 /// The route takes the fields of `T`, and the parameters of a [`Call`](super::Call). Any other one gets the status 400. A route without
-/// this argument takes only those of its `Call`. If `T` is a map or a list of pairs, the route takes any name.
+/// this argument takes only those of its `Call`. If `T` is a map or a list of pairs, the route takes any name. A number that its
+/// field would round is refused.
 ///
 /// ```
 /// use lovebird::serve::{Call, Parameters};
@@ -48,6 +50,10 @@ impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for Parameters<T> {
             Some(Shape::Struct(fields)) => check(uri, fields, |_| false)?,
             Some(Shape::Flattened) => check(uri, &[], |name| has_field::<T>(uri, name))?,
             Some(Shape::Map) | None => {}
+        }
+        for (name, value) in read::<Vec<(String, String)>>(uri)? {
+            let invalid = |reason| Failure::invalid(format!("invalid parameter `{name}`: {reason}"));
+            check_number::<T>(&name, &value).map_err(invalid)?;
         }
         request.extensions.insert(Checked);
         read(uri).map(Parameters)
@@ -174,6 +180,26 @@ mod tests {
         let (mut request, ()) = axum::http::Request::get(format!("/?{query}")).body(()).unwrap().into_parts();
         let extracted = Parameters::<T>::from_request_parts(&mut request, &()).now_or_never().unwrap();
         extracted.map(|Parameters(value)| value).map_err(|failure| failure.field("error").to_string())
+    }
+
+    #[test]
+    fn a_number_is_kept_or_refused() {
+        #[derive(Debug, PartialEq, Deserialize)]
+        struct Weights {
+            rough: Option<f32>,
+            fine: f64,
+            label: String,
+        }
+        let kept = extract::<Weights>("rough=0.1&fine=16777217&label=1e-400");
+        assert_eq!(kept, Ok(Weights { rough: Some(0.1), fine: 16_777_217.0, label: "1e-400".to_owned() }));
+        for (query, name) in [
+            ("rough=16777217&fine=1", "`rough`"),
+            ("fine=9007199254740993", "`fine`"),
+            ("fine=1e-400", "`fine`"),
+        ] {
+            let error = extract::<Weights>(&format!("label=a&{query}")).unwrap_err();
+            assert!(error.contains(name) && error.contains("would be rounded"), "{error}");
+        }
     }
 
     #[test]

@@ -5,3 +5,4 @@
 
 pub mod json;
 pub mod names;
+pub mod parameters;
