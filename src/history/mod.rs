@@ -32,6 +32,7 @@ use std::sync::{Arc, mpsc};
 use lovebird_core::collections::SmallMap;
 use lovebird_core::history::MakeService;
 use lovebird_core::ports::runtime::Worker;
+use lovebird_core::ports::secret::refuse_passwords;
 use lovebird_core::service::encoding::Values;
 use lovebird_core::service::outline::Outline;
 use lovebird_core::service::text::parse;
@@ -156,6 +157,10 @@ pub fn run<S: Service>(
 fn run_untyped(debugger: Debugger, arguments: Vec<String>) -> u8 {
     if arguments.iter().any(|argument| argument == "--help" || argument == "-h") {
         return u8::from(io::stdout().write_all(USAGE.as_bytes()).is_err());
+    }
+    if let Err(reason) = refuse_passwords(arguments.iter()) {
+        eprintln!("history: {reason}");
+        return 2;
     }
     let task = match Task::parse(arguments) {
         Ok(task) => task,

@@ -56,6 +56,8 @@ mod failure;
 use std::process::ExitCode;
 
 use clap::Parser;
+use clap::error::ErrorKind;
+use lovebird_core::ports::secret::refuse_passwords;
 
 use args::{Args, Command, Online, Repair};
 use failure::Failure;
@@ -63,8 +65,12 @@ use output::{Output, print_failure};
 
 /// Runs the command and returns the exit code.
 pub fn main() -> ExitCode {
+    let arguments = std::env::args_os().map(|argument| argument.to_string_lossy().into_owned());
+    if let Err(reason) = refuse_passwords(arguments) {
+        clap::Error::raw(ErrorKind::InvalidValue, format!("{reason}\n")).exit();
+    }
     let args = Args::parse();
-    variables::check_names().unwrap_or_else(|error| error.exit());
+    variables::check().unwrap_or_else(|error| error.exit());
     let format = args.options.format();
     let done = match args.command {
         Command::Online(Online::Repair(Repair { data: Some(data), .. })) => {

@@ -7,22 +7,44 @@ use crate::support::{ToolOutput, finish};
 
 const SECRET: &str = "hunterTwo";
 
-/// Runs a program whose command line lacks something, so that it cannot start.
+/// Runs a program whose command line lacks something, so that it cannot start. The first argument may have several words, or none.
 fn attempt(program: &Path, arguments: &[&str], variables: &[(&str, &str)]) -> ToolOutput {
     let mut command = Command::new(program);
-    command
-        .args(arguments.iter().filter(|word| !word.is_empty()))
-        .env_clear()
-        .envs(variables.iter().copied());
+    command.args(arguments[0].split_whitespace()).args(&arguments[1..]);
+    command.env_clear().envs(variables.iter().copied());
     finish(command)
 }
 
 /// The long flags in the help of a command. The empty command is the launcher.
 fn flags_of(program: &Path, command: &str) -> Vec<String> {
     let help = attempt(program, &[command, "--help"], &[]).done();
+    if command == "history" {
+        let words = help.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-');
+        return words.filter(|word| word.starts_with("--")).map(str::to_owned).collect();
+    }
     // The lines of a description are indented further.
     let flags = help.lines().filter_map(|line| line.strip_prefix("      --")?.split([' ', '[']).next());
     flags.map(|flag| format!("--{flag}")).collect()
+}
+
+fn tool() -> &'static Path {
+    Path::new(env!("CARGO_BIN_EXE_lovebird"))
+}
+
+/// The commands of the tool below this one, at any depth.
+fn commands_below(command: &str) -> Vec<String> {
+    let help = attempt(tool(), &[command, "--help"], &[]).done();
+    let lines =
+        help.split("Commands:\n").nth(1).unwrap_or_default().lines().take_while(|line| !line.is_empty());
+    let mut commands = Vec::new();
+    for name in lines.filter_map(|line| line.strip_prefix("  ")?.split(' ').next()) {
+        if !["", "help"].contains(&name) {
+            let whole = format!("{command} {name}").trim().to_owned();
+            commands.extend(commands_below(&whole));
+            commands.push(whole);
+        }
+    }
+    commands
 }
 
 fn variable_of(flag: &str) -> String {
@@ -31,9 +53,11 @@ fn variable_of(flag: &str) -> String {
 
 /// Calls `check` with each program, command and flag. A flag that all servers share is checked only in the first.
 fn for_each_flag(check: impl Fn(&Path, &str, &str)) {
-    let mut seen = std::collections::BTreeSet::new();
+    let mut seen = std::collections::BTreeSet::<(&str, String)>::new();
     for program in servers() {
-        for command in ["", "node", "init", "reshape"] {
+        // No program adds a flag to the debugger.
+        let debugger = seen.is_empty().then_some("history");
+        for command in ["", "node", "init", "reshape"].into_iter().chain(debugger) {
             for flag in flags_of(&program, command) {
                 if seen.insert((command, flag.clone())) {
                     check(&program, command, &flag);
@@ -41,26 +65,34 @@ fn for_each_flag(check: impl Fn(&Path, &str, &str)) {
             }
         }
     }
-    assert!(seen.contains(&("node", "--tenant-secret-file".to_owned())), "{seen:?}");
+    for (command, flag) in [("node", "--tenant-secret-file"), ("node", "--webhook"), ("history", "--digests")]
+    {
+        assert!(seen.contains(&(command, flag.to_owned())), "{seen:?}");
+    }
+
+    // A flag that all commands of the tool take is checked only with one.
+    let global = flags_of(tool(), "");
+    global.iter().for_each(|flag| check(tool(), "members", flag));
+    let commands = commands_below("");
+    assert!(
+        ["import", "feeds reset"].iter().all(|known| commands.iter().any(|it| it == known)),
+        "{commands:?}"
+    );
+    for command in &commands {
+        for flag in flags_of(tool(), command).iter().filter(|flag| !global.contains(flag)) {
+            check(tool(), command, flag);
+        }
+    }
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_misspelt_flag_is_refused_with_the_right_one() {
-    let check = |program: &Path, command: &str, flag: &str| {
+    for_each_flag(|program, command, flag| {
         let ended = attempt(program, &[command, &format!("{flag}x")], &[]);
         let names_it = ended.err.contains(&format!("similar argument exists: '{flag}'"));
         assert!(ended.code == 2 && names_it, "{program:?} {command} {flag}: {ended:?}");
-    };
-    for_each_flag(check);
-
-    let tool = Path::new(env!("CARGO_BIN_EXE_lovebird"));
-    let help = attempt(tool, &["--help"], &[]).done();
-    let commands = help.split("Commands:\n").nth(1).unwrap().lines().take_while(|line| !line.is_empty());
-    let commands = commands.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
-    for command in commands.filter(|command| !["", "help"].contains(command)) {
-        flags_of(tool, command).iter().for_each(|flag| check(tool, command, flag));
-    }
+    });
 }
 
 #[test]
@@ -79,9 +111,15 @@ fn a_misspelt_variable_is_refused_with_the_right_one() {
             }
         }
     }
-    let tool = Path::new(env!("CARGO_BIN_EXE_lovebird"));
-    let ended = attempt(tool, &["members"], &[("LOVEBIRD_S3_SEND_CHECKSUMS", "false")]);
-    assert!(ended.code == 2 && ended.err.contains("has LOVEBIRD_S3_SEND_CHECKSUM"), "{ended:?}");
+    for name in ["LOVEBIRD_S3_SEND_CHECKSUM", "LOVEBIRD_S3_USE_METADATA"] {
+        let ended = attempt(tool(), &["members"], &[(&format!("{name}X"), "false")]);
+        let names_it =
+            ended.err.contains(&format!("variable {name}X")) && ended.err.matches(name).count() == 2;
+        assert!(ended.code == 2 && names_it, "{ended:?}");
+        let ended = attempt(tool(), &["members"], &[(name, SECRET)]);
+        assert!(ended.code == 2 && ended.err.contains(&format!("invalid {name}")), "{ended:?}");
+        assert!(!ended.err.contains(SECRET), "{ended:?}");
+    }
 }
 
 #[test]
@@ -133,6 +171,30 @@ fn no_error_and_no_help_shows_a_value() {
         let shown = format!("{outputs:#?}");
         assert!(!shown.contains(SECRET), "{program:?} {command} {flag}: {shown}");
     });
+}
+
+#[test]
+fn the_tool_repeats_no_password_in_the_place_of_a_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap();
+    let import = format!("import URL --data data --cluster test --id 1 --address {address}");
+    for line in [
+        "backups URL",
+        "export URL",
+        "export --out URL",
+        "export --follow --out URL",
+        "unpack URL out",
+        &import,
+    ] {
+        let line = line.replace("URL", &format!("s3://key:{SECRET}@bucket/backups"));
+        let mut command = Command::new(tool());
+        command.args(line.split(' ')).arg(format!("--node={address}")).arg("--patience=0");
+        command.env_clear().current_dir(folder.path());
+        let ended = finish(command);
+        assert!(ended.code == 2 && ended.err.contains("a URL with a password"), "{line}: {ended:?}");
+        assert!(!format!("{ended:?}").contains(SECRET), "{line}: {ended:?}");
+    }
 }
 
 #[test]

@@ -9,6 +9,7 @@ use lovebird_tests::harness::{Http, ports};
 use lovebird_tests::own_process::in_own_network;
 
 use super::*;
+use crate::support::{at, run};
 
 const SECRET: &str = "hunterTwo";
 
@@ -123,4 +124,59 @@ fn a_webhooks_error_leaves_out_the_secrets_that_its_response_repeats() {
         let head = format!("HTTP/1.1 404 X\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", text.len());
         drop(stream.write_all((head + &text).as_bytes()));
     });
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_log_server_shows_no_secret_of_a_failing_pipeline() {
+    // This server closes each connection.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let address = listener.local_addr().unwrap();
+    let postgres = format!("postgres://ada:{SECRET}@{address}/shop");
+    let pipelines = format!(
+        r#"
+        [source.in]
+        postgres = "{postgres}"
+        table = "customers"
+        into = "customers"
+
+        [load.out]
+        from = "clicks"
+        postgres = "{postgres}"
+        table = "clicks"
+
+        [webhook.hook]
+        from = "clicks"
+        url = "http://ada:{SECRET}@{address}/{SECRET}?token={SECRET}"
+        headers = {{ X-Token = "{SECRET}" }}
+        "#
+    );
+    let mut cluster = Cluster::stopped_shared(1, &FLAGS);
+    let file = cluster.directory().join("pipelines.toml");
+    fs::write(&file, pipelines).unwrap();
+    cluster.node(1).program = example("log-server");
+    cluster.node(1).flags.push(format!("--pipelines={}", file.display()));
+    start(&mut cluster);
+    let url = |path: &str| format!("{}{path}?timeout_ms=50000", cluster.http(1).address());
+    for path in ["/topics/clicks", "/tables/customers"] {
+        assert_eq!(send(curl().args(["-X", "PUT", &url(path)])).0, 201, "{path}");
+    }
+    let record = r#"{"key":"ann","value":1}"#;
+    assert_eq!(send(curl().args([&url("/topics/clicks/records"), "-d", record])).0, 200);
+    until("all pipelines fail", || {
+        while listener.accept().is_ok() {}
+        let shown = send(curl().arg(url("/pipelines"))).1;
+        let failing = shown["pipelines"].as_array()?.iter().filter(|it| it["state"] == "failing").count();
+        (failing == 3).then_some(())
+    });
+
+    let routes = ["/pipelines", "/topics", "/topics/clicks", "/tables/customers", "/status", "/metrics"];
+    let mut outputs = Vec::from(routes.map(|path| output(curl().arg(url(path)))));
+    for command in ["feeds", "feeds --json", "status", "status --json"] {
+        outputs.push(format!("{:?}", run(&format!("{command} {}", at(&cluster, &[1])))));
+    }
+    outputs.push(cluster.nodes[0].output());
+    assert!(outputs.iter().any(|text| text.contains("PostgreSQL")), "{outputs:#?}");
+    assert!(outputs.iter().all(|text| !text.contains(SECRET)), "{outputs:#?}");
 }

@@ -1,13 +1,15 @@
-//! Each route of each program refuses a foreign host name, a foreign page's write, and a caller without a certificate.
+//! Each route of each program refuses a foreign host name, a foreign page's write, a caller without a certificate, and a parameter that
+//! it does not know. It repeats no secret of such a request.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 
 use lovebird::NodeBuilder;
 use lovebird::services::NoService;
+use lovebird_tests::harness::WAIT_TIMEOUT;
 use lovebird_tests::harness::ports::free_address;
 
 use super::security::curl_as;
@@ -17,59 +19,98 @@ use crate::tls::Certificates;
 
 const PROBES: [&str; 3] = ["/health", "/ready", "/readyz"];
 
-/// The status of a request without a body, in plain HTTP.
-fn status(address: &str, method: &str, path: &str, headers: &str) -> u16 {
+/// No parameter changes these.
+const REPORTS: [&str; 5] = ["/health", "/ready", "/status", "/metrics", "/openapi.json"];
+
+const SECRET: &str = "hunterTwo";
+
+/// Sends a request without a body, in plain HTTP. Returns the status, and the reader of the rest.
+fn request(address: &str, method: &str, path: &str, headers: &str) -> (u16, BufReader<TcpStream>) {
     let mut stream = TcpStream::connect(address).unwrap();
-    let request = format!("{method} {path} HTTP/1.1\r\n{headers}\r\nContent-Length: 0\r\n\r\n");
-    stream.write_all(request.as_bytes()).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    let usual = format!("Authorization: Bearer {SECRET}\r\nConnection: close\r\nContent-Length: 0");
+    stream.write_all(format!("{method} {path} HTTP/1.1\r\n{headers}\r\n{usual}\r\n\r\n").as_bytes()).unwrap();
+    let mut reader = BufReader::new(stream);
     let mut line = String::new();
-    BufReader::new(stream).read_line(&mut line).unwrap();
-    line.split(' ').nth(1).unwrap().parse().unwrap()
+    reader.read_line(&mut line).unwrap();
+    (line.split(' ').nth(1).unwrap().parse().unwrap(), reader)
+}
+
+fn status(address: &str, method: &str, path: &str, headers: &str) -> u16 {
+    request(address, method, path, headers).0
 }
 
 /// Collects the path of each call of `route` below a folder.
 fn collect_paths(folder: &Path, paths: &mut BTreeSet<String>) {
+    // The log server has the same routes below two paths.
+    const CALLS: [(&str, &str); 3] = [("\"/", "/"), ("&path(\"", "/topics"), ("&path(\"", "/tables")];
     for file in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
         if file.is_dir() && !file.ends_with("target") {
             collect_paths(&file, paths);
         } else if file.extension().is_some_and(|extension| extension == "rs") {
             let code = fs::read_to_string(file).unwrap();
-            let literals = code.split(".route(").filter_map(|rest| rest.trim_start().strip_prefix("\"/"));
-            paths
-                .extend(literals.map(|rest| {
-                    format!("/{}", rest.split('"').next().unwrap().replace(['{', '}', '*'], ""))
-                }));
+            for (start, prefix) in CALLS {
+                let literals = code.split(".route(").filter_map(|rest| rest.trim_start().strip_prefix(start));
+                paths.extend(literals.map(|rest| format!("{prefix}{}", rest.split('"').next().unwrap())));
+            }
         }
     }
 }
 
-/// Each method, with each path that any of our programs has.
-fn requests() -> Vec<(&'static str, String)> {
+/// Each path that the code of any of our programs spells out.
+fn written_paths() -> BTreeSet<String> {
     let mut paths = BTreeSet::from(["/batch", "/openapi.json", "/unknown"].map(str::to_owned));
     for folder in ["src", "examples"] {
         collect_paths(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(folder), &mut paths);
     }
-    assert!(paths.contains("/commands") && paths.contains("/db/backup"), "{paths:?}");
+    for known in ["/commands", "/variables/{name}", "/db/backup", "/topics/{name}/records"] {
+        assert!(paths.contains(known), "{paths:?}");
+    }
+    paths
+}
+
+/// Each method, with each of these paths and of those that the running node publishes.
+fn requests(cluster: &Cluster, mut paths: BTreeSet<String>) -> Vec<(&'static str, String)> {
+    let document = send(curl().arg(format!("{}/openapi.json", cluster.http(1).address()))).1;
+    paths.extend(document["paths"].as_object().into_iter().flat_map(|published| published.keys().cloned()));
     let methods = ["GET", "POST", "PUT", "DELETE"];
-    methods.iter().flat_map(|method| paths.iter().map(|path| (*method, path.clone()))).collect()
+    paths.iter().flat_map(|path| methods.map(|method| (method, path.replace(['{', '}', '*'], "")))).collect()
+}
+
+#[track_caller]
+fn assert_refuses_unknown_parameter(address: &str, method: &str, path: &str, case: &str) {
+    let (status, mut reader) =
+        request(address, method, &format!("{path}?pasword={SECRET}"), "Host: localhost");
+    assert!([400, 404, 405].contains(&status), "{case}: {status}");
+    let mut response = String::new();
+    reader.read_to_string(&mut response).unwrap();
+    assert!(status != 404 || response.contains("unknown path"), "{case}: {response}");
+    assert!(!response.contains(SECRET), "{case}: {response}");
 }
 
 #[test]
 #[ignore = "slow"]
 fn no_route_of_any_program_serves_a_stranger() {
-    let requests = requests();
-    for program in servers() {
+    let written = written_paths();
+    // The market has each kind of route that `serve` can mount.
+    let market = program::named("market");
+    for program in servers().into_iter().chain([market.clone()]) {
         let mut cluster = Cluster::stopped_shared(1, &FLAGS);
         cluster.node(1).program = program.clone();
         start(&mut cluster);
         let address = cluster.http(1).address().to_owned();
         assert_eq!(status(&address, "GET", "/status", "Host: localhost"), 200);
+        let requests = requests(&cluster, written.clone());
+        assert!(program != market || requests.contains(&("PUT", "/tables/prices/rows/key".to_owned())));
         for (method, path) in &requests {
+            let case = format!("{program:?} {method} {path}");
             let ask = |headers| status(&address, method, path, headers);
-            assert_eq!(ask("Host: other.example"), 403, "{program:?} {method} {path}");
+            assert_eq!(ask("Host: other.example"), 403, "{case}");
             if *method != "GET" {
-                let headers = "Host: localhost\r\nOrigin: https://other.example";
-                assert_eq!(ask(headers), 403, "{program:?} {method} {path}");
+                assert_eq!(ask("Host: localhost\r\nOrigin: https://other.example"), 403, "{case}");
+            }
+            if !REPORTS.contains(&&**path) {
+                assert_refuses_unknown_parameter(&address, method, path, &case);
             }
         }
 
@@ -80,8 +121,12 @@ fn no_route_of_any_program_serves_a_stranger() {
         for (method, path) in requests.iter().filter(|(_, path)| !PROBES.contains(&&**path)) {
             assert_eq!(status(&address, method, path, "Host: localhost"), 403, "{program:?} {method} {path}");
         }
+        // With TLS, such a caller fails in the handshake, before it names a route.
         let url = format!("https://{address}/status");
+        let ca = cluster.directory().join("certs/ca.pem");
+        assert_eq!(send(curl().arg("--cacert").arg(ca).arg(&url)).0, 0, "{program:?}");
         assert_eq!(send(curl_as(&certificates.flags("client-app")).arg(&url)).0, 200, "{program:?}");
+        assert!(!cluster.node(1).output().contains(SECRET), "{}", cluster.node(1).output());
     }
 }
 
@@ -155,12 +200,14 @@ fn the_ports_of_the_tool_answer_to_no_foreign_name() {
     let cluster = Cluster::start_shared(1, &FLAGS);
     let archive = cluster.directory().join("archive");
     let follow = format!("export --follow --out {} --metrics", archive.display());
-    for (command, path) in [("dashboard --listen", "/view.json"), (&follow, "/metrics")] {
+    for (command, paths) in [("dashboard --listen", &["/", "/view.json"][..]), (&follow, &["/metrics"][..])] {
         let address = free_address();
         let _tool = spawn(&cluster, &format!("{command} {address} {}", at(&cluster, &[1])));
         until("the tool listens", || TcpStream::connect(&address).ok());
-        let statuses =
-            ["Host: localhost", "Host: other.example"].map(|host| status(&address, "GET", path, host));
-        assert_eq!(statuses, [200, 403], "{command}");
+        for path in paths {
+            let statuses =
+                ["Host: localhost", "Host: other.example"].map(|host| status(&address, "GET", path, host));
+            assert_eq!(statuses, [200, 403], "{command} {path}");
+        }
     }
 }
