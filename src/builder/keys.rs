@@ -93,7 +93,8 @@ pub(super) async fn delete_key_groups(node: AnyNode, names: Vec<String>) {
     let access = node.access();
     loop {
         let directory = access.directory();
-        let live = directory.iter().flat_map(|directory| directory.live_names()).map(|(name, _)| name.to_string());
+        let live =
+            directory.iter().flat_map(|directory| directory.live_names()).map(|(name, _)| name.to_string());
         let outdated: Vec<String> = live.filter(|name| names.contains(name)).collect();
         for name in outdated {
             if access.leading_term().is_some()

@@ -54,7 +54,13 @@ pub(crate) struct Rejected {
 impl Failure {
     /// Creates a failure.
     pub fn new(status: StatusCode, error: impl Display) -> Self {
-        Failure { status, body: json!({ "error": error.to_string() }), rejection: None, skipped: None, covers_all_attempts: false }
+        Failure {
+            status,
+            body: json!({ "error": error.to_string() }),
+            rejection: None,
+            skipped: None,
+            covers_all_attempts: false,
+        }
     }
 
     /// A failure with the status 400.
@@ -124,8 +130,10 @@ impl Failure {
 
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
-        let denies_effect = self.status == StatusCode::SERVICE_UNAVAILABLE || self.body["outcome"] == "not-committed";
-        let of_one_attempt = (denies_effect && !self.covers_all_attempts).then(|| Extension(OfOneAttempt(self.clone())));
+        let denies_effect =
+            self.status == StatusCode::SERVICE_UNAVAILABLE || self.body["outcome"] == "not-committed";
+        let of_one_attempt =
+            (denies_effect && !self.covers_all_attempts).then(|| Extension(OfOneAttempt(self.clone())));
         let rejected = self.rejection.map(|rejected| Extension(*rejected));
         (self.status, rejected, self.skipped.map(Extension), of_one_attempt, Json(self.body)).into_response()
     }

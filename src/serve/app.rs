@@ -165,7 +165,9 @@ impl<S: Service> App<S> {
         let client = self.client_of(call, group).await?;
         let outcome = match call.key() {
             None => client.propose(proposal).await,
-            Some(AnyKey::Numbered(key, request)) => client.propose_as_for_request(&key, &request, proposal).await,
+            Some(AnyKey::Numbered(key, request)) => {
+                client.propose_as_for_request(&key, &request, proposal).await
+            }
             Some(AnyKey::Plain(key)) => client.propose_once(&key, proposal).await,
         };
         let failure = |error| {

@@ -190,7 +190,9 @@ impl Call {
                 AnyKey::Numbered(Key { name, number: *number }, [spelling.as_bytes(), &with].concat())
             }
             // A group may have stored the key in the shorter form, before version 6 of the library's rules.
-            None => AnyKey::Plain(OnceKey::plain(text).within(self.scope).for_request(with).or_request(without)),
+            None => {
+                AnyKey::Plain(OnceKey::plain(text).within(self.scope).for_request(with).or_request(without))
+            }
         })
     }
 

@@ -133,7 +133,8 @@ impl Content {
     pub(crate) fn push(&self, batch: &mut BytesMut, number: Number, note: Option<Note>) {
         match self {
             Content::One(payload) => {
-                RecordRef { number, note: note.map(Note::encode).as_ref(), payload: payload.as_slice() }.push_to(batch);
+                RecordRef { number, note: note.map(Note::encode).as_ref(), payload: payload.as_slice() }
+                    .push_to(batch);
             }
             Content::Batch { records, .. } => batch.extend_from_slice(records),
         }

@@ -145,7 +145,8 @@ impl<S: Service> Client<S> {
         loop {
             let session = self.session_of(name, deadline).await?;
             let number = Number { session, sequence: *number, window };
-            let result = self.send_keyed((number, Note::Request(request)), None, payload.clone(), deadline).await;
+            let result =
+                self.send_keyed((number, Note::Request(request)), None, payload.clone(), deadline).await;
             if !matches!(result, Err(ProposeError::Expired { .. })) {
                 return result;
             }
@@ -167,7 +168,8 @@ impl<S: Service> Client<S> {
         deadline: Instant,
     ) -> Result<Committed<S::Reply>, ProposeError> {
         let fallback = fallback.map(|number| (number, payload.clone()));
-        let mut pending = self.send(Numbering::Given(number, Some(note)), Content::One(payload), deadline, None);
+        let mut pending =
+            self.send(Numbering::Given(number, Some(note)), Content::One(payload), deadline, None);
         let mut outcome = pending.outcome(deadline).await;
         if let Delivery::Outcome(Outcome::NotCommitted(refusal)) | Delivery::UnknownForGood(refusal) =
             &outcome
@@ -199,7 +201,9 @@ impl<S: Service> Client<S> {
                 ..
             })) => {}
             Delivery::Outcome(Outcome::NotCommitted(Refusal { code: Code::KeyReused, .. }))
-            | Delivery::UnknownForGood(Refusal { code: Code::KeyReused, .. }) => return Err(ProposeError::KeyReused),
+            | Delivery::UnknownForGood(Refusal { code: Code::KeyReused, .. }) => {
+                return Err(ProposeError::KeyReused);
+            }
             // Even if this attempt certainly failed, this caller or another caller may have proposed the same key earlier. So the outcome
             // is unknown.
             Delivery::Outcome(
@@ -241,7 +245,9 @@ impl<S: Service> Client<S> {
                 Ok(session)
             }
             Err(NotOpened::Invalid(reason)) => Err(refused(reason)),
-            Err(NotOpened::Reused | NotOpened::Outdated) => Err(refused(format!("the name {name:?} is reserved"))),
+            Err(NotOpened::Reused | NotOpened::Outdated) => {
+                Err(refused(format!("the name {name:?} is reserved")))
+            }
             Err(NotOpened::Gone) => {
                 let reason = format!(
                     "the name {name:?} was idle for too long; its commands may have taken effect before that, but \

@@ -52,9 +52,15 @@ impl BatchKey {
     /// gets [`ProposeError::KeyTooOld`] for the commands before that one.
     pub fn new(text: &str, scope: Option<KeyScope>, request: &[u8], keeps_replies: bool) -> BatchKey {
         // The prefix keeps a tenant's key from colliding with any key of a caller that has no tenant.
-        let name = scope.map_or_else(|| format!("plain {text}"), |scope| format!("scoped {}", scope.name(text)));
+        let name =
+            scope.map_or_else(|| format!("plain {text}"), |scope| format!("scoped {}", scope.name(text)));
         let key = OnceKey::plain(text).within(scope);
-        BatchKey { key, request: hash_of_request(request), name: batch_name::of(&name, request), keeps_replies }
+        BatchKey {
+            key,
+            request: hash_of_request(request),
+            name: batch_name::of(&name, request),
+            keeps_replies,
+        }
     }
 }
 
@@ -71,10 +77,17 @@ impl Way {
         let BatchKey { keeps_replies, .. } = *key;
         let name_prefix = batch_name::prefix_of(&key.name).expect("this is the name of a batch");
         let identify = |place: u16| match self {
-            Way::Notes(number, note) => (number, Some(Note::Item(note, Item { place, keeps_replies, name_prefix }).encode())),
-            Way::Session(session) => {
-                (Number { session, sequence: u64::from(place) + 1, window: if keeps_replies { place } else { 0 } }, None)
+            Way::Notes(number, note) => {
+                (number, Some(Note::Item(note, Item { place, keeps_replies, name_prefix }).encode()))
             }
+            Way::Session(session) => (
+                Number {
+                    session,
+                    sequence: u64::from(place) + 1,
+                    window: if keeps_replies { place } else { 0 },
+                },
+                None,
+            ),
         };
         let mut records = BytesMut::new();
         let mut version = 1;
@@ -83,7 +96,10 @@ impl Way {
             RecordRef { number, note: note.as_ref(), payload: payload.as_slice() }.push_to(&mut records);
             version = version.max(payload.version);
         }
-        (identify(commands[0].place).0, Content::Batch { records: records.into(), count: commands.len() as u32, version })
+        (
+            identify(commands[0].place).0,
+            Content::Batch { records: records.into(), count: commands.len() as u32, version },
+        )
     }
 }
 
@@ -106,7 +122,8 @@ impl<S: Service> Client<S> {
             Err(NotOpened::Outdated) => Ok(None),
             Err(NotOpened::Invalid(reason)) => Err(refused(reason)),
             Err(NotOpened::Gone) => Err(ProposeError::Expired {
-                reason: "the request may have taken effect before that, but never will from now on".to_owned(),
+                reason: "the request may have taken effect before that, but never will from now on"
+                    .to_owned(),
             }),
             Err(NotOpened::Reused) => Err(ProposeError::KeyReused),
             Err(NotOpened::Failed { reason, cause }) => {
@@ -202,7 +219,9 @@ impl<S: Service> Client<S> {
             }
             match self.open_batch(key, deadline).await {
                 Ok(session) => way = session.map_or(with_notes, Way::Session),
-                Err(error) => pending.drain(..).for_each(|command| outcomes[command.slot] = Some(Err(error.clone()))),
+                Err(error) => {
+                    pending.drain(..).for_each(|command| outcomes[command.slot] = Some(Err(error.clone())))
+                }
             }
         }
 
@@ -212,4 +231,3 @@ impl<S: Service> Client<S> {
         outcomes
     }
 }
-

@@ -67,15 +67,23 @@ impl OnceKey {
     /// A new key that no other caller has: a UUIDv7. Use it for all retries of one command. To retry after a crash, store its
     /// [text](OnceKey::as_str) before you propose, and pass that to [`OnceKey::plain`].
     pub fn fresh() -> OnceKey {
-        let random = (u128::from(runtime::random_u64()) << 64 | u128::from(runtime::random_u64())).to_le_bytes();
+        let random =
+            (u128::from(runtime::random_u64()) << 64 | u128::from(runtime::random_u64())).to_le_bytes();
         let random = random.first_chunk().expect("a UUID needs 10 of the 16 bytes");
-        let uuid = uuid::Builder::from_unix_timestamp_millis(runtime::unix_time() / 1_000_000, random).into_uuid();
+        let uuid =
+            uuid::Builder::from_unix_timestamp_millis(runtime::unix_time() / 1_000_000, random).into_uuid();
         OnceKey::plain(uuid.to_string())
     }
 
     /// A key that the group remembers for [`ClientOptions::key_expiry`](super::ClientOptions::key_expiry), by default a day.
     pub fn plain(text: impl Into<String>) -> OnceKey {
-        OnceKey { text: text.into(), life: Life::Default, binding: Binding::Command, other_request: None, scope: None }
+        OnceKey {
+            text: text.into(),
+            life: Life::Default,
+            binding: Binding::Command,
+            other_request: None,
+            scope: None,
+        }
     }
 
     /// The same key as [`OnceKey::plain`], remembered for `time`: at most 366 days, and at least the client's timeout. The time of
@@ -123,16 +131,23 @@ impl OnceKey {
     }
 
     /// The number of the key before it is bound, and its note. The client may send its command again until its `timeout`.
-    pub(super) fn encode(&self, default_expiry: Duration, timeout: Duration) -> Result<(Number, KeyNote), ProposeError> {
+    pub(super) fn encode(
+        &self,
+        default_expiry: Duration,
+        timeout: Duration,
+    ) -> Result<(Number, KeyNote), ProposeError> {
         let (is_timed, time) = match self.life {
             Life::Default => (false, default_expiry),
             Life::For(time) => (false, time),
             Life::Until(deadline) => (true, deadline.duration_since(UNIX_EPOCH).unwrap_or_default()),
         };
         let seconds = if is_timed { time.as_secs().into() } else { time.as_nanos().div_ceil(1_000_000_000) };
-        let is_valid = !self.text.is_empty() && (is_timed || (1..=EXPIRY_MS_MAX.into()).contains(&time.as_millis()));
+        let is_valid =
+            !self.text.is_empty() && (is_timed || (1..=EXPIRY_MS_MAX.into()).contains(&time.as_millis()));
         let Some(seconds) = u32::try_from(seconds).ok().filter(|_| is_valid) else {
-            return Err(refused("invalid key: expected a text, and a time from a millisecond to 366 days".to_owned()));
+            return Err(refused(
+                "invalid key: expected a text, and a time from a millisecond to 366 days".to_owned(),
+            ));
         };
         let floor = if is_timed { 0 } else { timeout.as_secs().saturating_add(1).min(EXPIRY_MS_MAX / 1000) };
         let (number, note) = Once::number(&self.text, is_timed, seconds.max(floor as u32));

@@ -150,7 +150,13 @@ impl<'a> Serializer for &'a mut Hash {
         value.serialize(self)
     }
 
-    fn serialize_newtype_variant<T: Serialize + ?Sized>(self, _: &str, _: u32, variant: &str, value: &T) -> Done {
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: &str,
+        _: u32,
+        variant: &str,
+        value: &T,
+    ) -> Done {
         self.add_bytes(variant.as_bytes())?;
         value.serialize(self)
     }

@@ -80,7 +80,10 @@ impl Note {
             1 => Note::Key(key),
             2 => {
                 let keeps_replies = (bits >> 8) as u8 != 0;
-                Note::Item(key, Item { place: (bits >> 64) as u16, keeps_replies, name_prefix: (bits >> 96) as u32 })
+                Note::Item(
+                    key,
+                    Item { place: (bits >> 64) as u16, keeps_replies, name_prefix: (bits >> 96) as u32 },
+                )
             }
             3 => Note::Request((bits >> 32) as u32),
             4 => Note::Close((bits >> 64) as u64),

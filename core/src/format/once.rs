@@ -166,7 +166,13 @@ mod tests {
         ] {
             assert_eq!(stamp_of(text), Some(1_645_557_742), "{text}");
         }
-        for text in ["", "order-17", "017f22e2-79b0-4cc3-98c4-dc0c0c07398f", "01FWHE4YDGFK1SHH6W1G60EEC-", &"Z".repeat(26)] {
+        for text in [
+            "",
+            "order-17",
+            "017f22e2-79b0-4cc3-98c4-dc0c0c07398f",
+            "01FWHE4YDGFK1SHH6W1G60EEC-",
+            &"Z".repeat(26),
+        ] {
             assert_eq!(stamp_of(text), None, "{text}");
         }
     }

@@ -18,6 +18,9 @@ use crate::service::panics::contain;
 /// By default, the keys get one part in this many of the memory that the process may use.
 const MEMORY_DIVISOR: u64 = 8;
 
+/// Stands for the memory of a process that cannot tell.
+const UNKNOWN_MEMORY_BYTES: u64 = 2 << 30;
+
 /// The time between two measurements.
 const INTERVAL: Duration = Duration::from_millis(500);
 
@@ -31,7 +34,7 @@ const ALARM: &str = "key memory";
 
 impl UntypedNode {
     pub(super) fn watch_key_memory(&self, config: &Config) {
-        let limit = config.key_memory_bytes.unwrap_or_else(|| runtime::memory_bytes() / MEMORY_DIVISOR);
+        let limit = config.key_memory_bytes.unwrap_or_else(|| runtime::memory_bytes().unwrap_or(UNKNOWN_MEMORY_BYTES) / MEMORY_DIVISOR);
         self.life.tasks.add(runtime::spawn(keep_measuring(self.first.clone(), self.servers(), limit.max(1))));
         self.life.tasks.add(runtime::spawn(keep_evicting(self.first.clone(), self.servers())));
     }
@@ -115,10 +118,14 @@ async fn keep_evicting(first: Arc<Instance>, all: impl Fn() -> Vec<Arc<Servers>>
         let mut has_evicted = false;
         if first.peers.key_memory.fullest(|| first.consensus.membership()) >= SHRINKS_FROM {
             // The reports change meanwhile. But the groups of one round must yield alike, or the first ones would always yield most.
-            let parts: Vec<_> = all().into_iter().filter_map(|servers| Some((part_to_evict(&servers.instance)?, servers))).collect();
+            let parts: Vec<_> = all()
+                .into_iter()
+                .filter_map(|servers| Some((part_to_evict(&servers.instance)?, servers)))
+                .collect();
             has_evicted = !parts.is_empty();
             for some in parts.chunks(EVICTIONS_AT_ONCE) {
-                let evicted: Vec<_> = some.iter().map(|(part, servers)| servers.instance.changer.evict_keys(*part)).collect();
+                let evicted: Vec<_> =
+                    some.iter().map(|(part, servers)| servers.instance.changer.evict_keys(*part)).collect();
                 join_all(evicted).await;
             }
         }
@@ -131,5 +138,6 @@ fn part_to_evict(instance: &Instance) -> Option<f64> {
     let Instance { peers, consensus, replica, .. } = instance;
     let used = peers.key_memory.fullest(|| consensus.membership());
     let is_due = used >= SHRINKS_FROM && instance.leads() && replica.version_entry().versions.allow_notes();
-    (is_due && replica.can_shrink_keys(consensus.clock().reading().log_time_ns?)).then(|| 1.0 - AFTER_SHRINKING / used)
+    (is_due && replica.can_shrink_keys(consensus.clock().reading().log_time_ns?))
+        .then(|| 1.0 - AFTER_SHRINKING / used)
 }

@@ -51,7 +51,12 @@ impl KeyMemory {
         }
         let membership = membership();
         let reports = lock(&self.0);
-        membership.members.keys().filter_map(|id| reports.get(&id.node)).map(|(used, _)| *used).fold(0.0, f64::max)
+        membership
+            .members
+            .keys()
+            .filter_map(|id| reports.get(&id.node))
+            .map(|(used, _)| *used)
+            .fold(0.0, f64::max)
     }
 
     #[inline]

@@ -88,7 +88,15 @@ pub(super) fn begin(
     }
     applying.is_cloning.store(false, Ordering::SeqCst);
     match copy {
-        Ok(copy) => applying.awaited.keep(LeaderStart { token, numbering, version_entry, sessions, applied, reached, copy }),
+        Ok(copy) => applying.awaited.keep(LeaderStart {
+            token,
+            numbering,
+            version_entry,
+            sessions,
+            applied,
+            reached,
+            copy,
+        }),
         Err(panic) => {
             crate::throttled!(
                 error, %panic,

@@ -26,17 +26,24 @@ impl Replica {
         let assured = table.sessions().budgets.assured_reply_bytes();
         let spare = table.keys().reply_bytes().saturating_sub(assured);
         table.tidy_keys((spare as f64 * part) as u64);
-        KeyBytes { bytes: table.keys().bytes(), reply_bytes: table.keys().reply_bytes().saturating_sub(assured) }
+        KeyBytes {
+            bytes: table.keys().bytes(),
+            reply_bytes: table.keys().reply_bytes().saturating_sub(assured),
+        }
     }
 
     /// Whether an entry at this log time could free the memory of any key.
     pub(crate) fn can_shrink_keys(&self, time: u64) -> bool {
-        self.applying.sessions.lock().is_ok_and(|table| table.keys().can_shrink(&table.sessions().aging.at(time)))
+        self.applying
+            .sessions
+            .lock()
+            .is_ok_and(|table| table.keys().can_shrink(&table.sessions().aging.at(time)))
     }
 
     /// Adds this replica to a sample, and warns of its budgets that are nearly used up. Never waits.
     pub(crate) fn sample_keys(&self, gauges: &mut KeyGauges) {
-        let sample = self.applying.sessions.try_lock().map(|table| (table.usage(), table.keys().now().window()));
+        let sample =
+            self.applying.sessions.try_lock().map(|table| (table.usage(), table.keys().now().window()));
         match sample {
             Ok((usage, window)) => gauges.add(&usage, window, self.telemetry()),
             Err(TryLockError::WouldBlock) => gauges.miss(),

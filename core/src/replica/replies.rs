@@ -43,7 +43,14 @@ pub(super) struct ReplyCollector {
 
 impl ReplyCollector {
     pub(super) fn new(is_awaited: bool, when_full: WhenFull) -> Self {
-        ReplyCollector { when_full, batch: BytesMut::new(), kept: 0, is_open: is_awaited, group: Vec::new(), notes: Vec::new() }
+        ReplyCollector {
+            when_full,
+            batch: BytesMut::new(),
+            kept: 0,
+            is_open: is_awaited,
+            group: Vec::new(),
+            notes: Vec::new(),
+        }
     }
 
     /// Called after the reply to this command was appended to `batch`.
@@ -75,7 +82,8 @@ impl ReplyCollector {
         let mut sessions = lock(sessions);
         sessions.advance(session_time(time));
         let first = next - self.group.len() as u64;
-        let mut notes = self.notes.iter().map(|(position, note)| (first + *position as u64, *note)).peekable();
+        let mut notes =
+            self.notes.iter().map(|(position, note)| (first + *position as u64, *note)).peekable();
         let (mut start, mut index) = (self.kept, first);
         for range in self.group.chunk_by(|earlier, later| later.0.continues(earlier.0)) {
             let (last, end) = range[range.len() - 1];
@@ -83,7 +91,9 @@ impl ReplyCollector {
                 && sessions.takes_range(last.session, range.len(), end - start, self.when_full);
             for part in range.chunks(if is_whole { range.len() } else { 1 }) {
                 // A note means nothing to the commands of a whole range.
-                let note = std::iter::from_fn(|| notes.next_if(|(of, _)| *of <= index)).last().filter(|(of, _)| *of == index);
+                let note = std::iter::from_fn(|| notes.next_if(|(of, _)| *of <= index))
+                    .last()
+                    .filter(|(of, _)| *of == index);
                 self.keep(&mut sessions, (part, note.map(|(_, note)| note)), start, index, time);
                 (start, index) = (part[part.len() - 1].1, index + part.len() as u64);
             }
@@ -168,11 +178,14 @@ mod tests {
             let mut replies = ReplyCollector::new(false, WhenFull::Refuse);
             for sequence in 1..=30 {
                 push_reply(&mut replies.batch, Ok(reply));
-                replies.push(Number {
-                    session: 1,
-                    sequence,
-                    window: sequence as u16 - if sequence < 8 { 1 } else { 4 },
-                }, None);
+                replies.push(
+                    Number {
+                        session: 1,
+                        sequence,
+                        window: sequence as u16 - if sequence < 8 { 1 } else { 4 },
+                    },
+                    None,
+                );
                 if sequence % group == 0 {
                     replies.enter(&sessions, 100 + sequence, 5);
                 }

@@ -2,9 +2,10 @@
 
 use std::io;
 
-use super::{empty_like, open_state};
+use super::open_state;
 use crate::format::codec;
 use crate::format::directory::{DIRECTORY_GROUP, Directory, GROUPS_MAX, NAMES_MAX, Name, Placement};
+use crate::format::fence::FenceState;
 use crate::format::versions::{DRAIN_VERSION, Versions};
 use crate::groups::GroupDefinition;
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotMeta, SnapshotStore};
@@ -49,7 +50,9 @@ pub fn write_directory(
     old: &SnapshotMeta,
     store: &dyn SnapshotStore,
 ) -> io::Result<()> {
-    let mut meta = SnapshotMeta { group: DIRECTORY_GROUP, ..empty_like(old) };
+    let FenceState { term, time, .. } = old.numbering;
+    let numbering = FenceState { term, time, ..FenceState::default() };
+    let mut meta = SnapshotMeta { group: DIRECTORY_GROUP, numbering, sessions_bytes: 0, ..old.clone() };
     if old.group != DIRECTORY_GROUP {
         meta.version_entry.versions = Versions { library: DRAIN_VERSION, service: 1 };
     }

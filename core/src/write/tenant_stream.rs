@@ -54,7 +54,9 @@ impl TenantStream {
             match request.kind {
                 ProposalKind::Commands => {
                     // Only a node's own client sends the items of a batch.
-                    let note = record.note.filter(|_| matches!(Note::of(record), Some(Note::Key(_) | Note::Request(_))));
+                    let note = record
+                        .note
+                        .filter(|_| matches!(Note::of(record), Some(Note::Key(_) | Note::Request(_))));
                     RecordRef { number: self.number(record.number)?, note, ..record }.push_to(&mut batch);
                 }
                 ProposalKind::Openings => {

@@ -70,7 +70,7 @@ impl Standard {
 
         let foreign = events.clone().only_group(0).exactly_once(FOREIGN, ForeignSink(sources[0].clone()));
         // If this feed held the log, the holds of the others would not be tested.
-        setup.add(move |_| foreign.clone().hold_bytes(0).allow_repeats());
+        setup.add(move |_| foreign.clone().hold_bytes(0));
 
         let standard =
             Standard { sources: sources.clone(), destinations, views: Arc::default(), ledgers, portable };
@@ -101,8 +101,7 @@ impl Standard {
 fn add_all(setup: &mut Setup, feeds: [Feed; 3], seed: u64) -> runner::Plan {
     let (mut rng, mut plan) = (Rng::new(seed, 16), runner::Plan::default());
     for feed in feeds {
-        // The search for a feed's former name would shift the timing of the saved plans.
-        let feed = feed.allow_repeats().timeout(TIMEOUT).batch_records(*rng.one_of(&[5, 1000]));
+        let feed = feed.timeout(TIMEOUT).batch_records(*rng.one_of(&[5, 1000]));
         plan.add(feed.clone());
         setup.add(move |_| feed.clone());
     }

@@ -138,7 +138,8 @@ async fn propose<G: Service>(
     for (shard, outcomes) in shards.into_iter().zip(join_all(proposing).await) {
         let last = outcomes.len() - 1;
         for (place, outcome) in outcomes.into_iter().enumerate() {
-            may_have_effect |= !matches!(outcome, Err(ProposeError::NotCommitted { .. } | ProposeError::KeyReused));
+            may_have_effect |=
+                !matches!(outcome, Err(ProposeError::NotCommitted { .. } | ProposeError::KeyReused));
             match outcome.map(|committed| Some(committed.index)) {
                 Ok(index) | Err(ProposeError::ReplyGone { index }) => {
                     imported.last_indexes[shard as usize] = index

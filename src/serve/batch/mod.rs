@@ -83,7 +83,12 @@ async fn propose<S: Service>(
 }
 
 /// Proposes the commands of one group.
-async fn propose_part<S: Service>(call: &Call, client: &Client<S>, key: Option<&BatchKey>, commands: Commands<S>) -> Outcomes<S> {
+async fn propose_part<S: Service>(
+    call: &Call,
+    client: &Client<S>,
+    key: Option<&BatchKey>,
+    commands: Commands<S>,
+) -> Outcomes<S> {
     let client = client.with_timeout(call.time_left());
     match key {
         Some(key) => client.propose_in_batch(key, commands).await,

@@ -6,6 +6,7 @@ mod discovery;
 mod error_statuses;
 mod failover_and_limits;
 mod key_budgets;
+mod key_memory;
 mod keyed_batches;
 mod local_reads;
 mod named_calls;

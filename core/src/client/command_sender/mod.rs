@@ -200,7 +200,8 @@ impl CommandSender {
         let opening = Opening { name: String::new(), expiry_ms: 1, order: Order::Ordered };
         let payload = &Bincode::encode(&opening).expect("an opening is plain data");
         let mut batch = BytesMut::new();
-        RecordRef { number: Number::NONE, note: Some(&Note::Close(session).encode()), payload }.push_to(&mut batch);
+        RecordRef { number: Number::NONE, note: Some(&Note::Close(session).encode()), payload }
+            .push_to(&mut batch);
         stream.send(ProposalKind::Openings, batch, Vec::new(), CLOSE_TIMEOUT, true);
         stream.messages.next_reply().await.map(drop)
     }

@@ -99,10 +99,11 @@ pub(crate) fn time_suspended() -> Duration {
     }
 }
 
-/// The memory that this process may use: that of its machine, or the limit of its container or service.
-pub(crate) fn memory_bytes() -> u64 {
+/// The memory that this process may use: that of its machine, or the limit of its container or service. `None` if the process may
+/// not read that.
+pub(crate) fn memory_bytes() -> Option<u64> {
     cfg_select! {
-        madsim => { 8 << 30 }
+        madsim => { None }
         _ => { ordinary::memory_bytes() }
     }
 }

@@ -50,8 +50,15 @@ pub(crate) struct LogClock {
 impl LogClock {
     pub(crate) fn new(wall_clock: fn() -> u64, timeout: Duration, peers: &Peers) -> Arc<Self> {
         let (log_time, skipped, is_asking, is_first) = Default::default();
-        let clock =
-            Arc::new(LogClock { wall_clock, timeout, began: Instant::now(), log_time, skipped, is_asking, is_first });
+        let clock = Arc::new(LogClock {
+            wall_clock,
+            timeout,
+            began: Instant::now(),
+            log_time,
+            skipped,
+            is_asking,
+            is_first,
+        });
         let offered = clock.clone();
         let is_first = peers.cluster().offer_clock(Box::new(move || offered.reading().log_time_ns));
         clock.is_first.store(is_first, Ordering::Relaxed);

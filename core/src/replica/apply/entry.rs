@@ -173,8 +173,9 @@ fn open_sessions(
     when_full: WhenFull,
     replies: &mut BytesMut,
 ) {
-    let records = records_in(&entry.body)
-        .map(|record| record.unwrap_or_else(|e| panic!("invalid records in session entry {}: {e}", entry.id())));
+    let records = records_in(&entry.body).map(|record| {
+        record.unwrap_or_else(|e| panic!("invalid records in session entry {}: {e}", entry.id()))
+    });
     let mut records = records.peekable();
     // An aging says how much of this entry's own time counts, so it comes first.
     if let Some(record) = records.next_if(|record| record.number == Aging::NUMBER) {

@@ -199,8 +199,10 @@ impl Block {
     }
 
     pub(super) fn without_replies(&self) -> Block {
-        let dropped = |row: &Row| {
-            Row { reply_end: 0, content: if row.is_batch() { Content::Items } else { Content::Dropped }, ..*row }
+        let dropped = |row: &Row| Row {
+            reply_end: 0,
+            content: if row.is_batch() { Content::Items } else { Content::Dropped },
+            ..*row
         };
         Block { rows: self.rows.iter().map(dropped).collect(), replies: Vec::new(), ..*self }
     }
@@ -242,7 +244,8 @@ impl Block {
                     .get(usize::from(fields.get_u8()))?,
             });
         }
-        let is_valid = rows.is_sorted_by_key(|row| row.reply_end) && rows.last()?.reply_end as usize == bytes.len();
+        let is_valid =
+            rows.is_sorted_by_key(|row| row.reply_end) && rows.last()?.reply_end as usize == bytes.len();
         is_valid.then(|| Block { class, first_end, first_index, used, stamps, rows, replies: bytes.to_vec() })
     }
 }

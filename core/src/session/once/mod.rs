@@ -135,7 +135,9 @@ impl OnceKeys {
     }
 
     fn oldest_first(&self) -> impl Iterator<Item = &(BlockId, Arc<Block>)> {
-        self.blocks.iter_from(&self.next_id).chain(self.blocks.iter().take_while(|(id, _)| *id < self.next_id))
+        self.blocks
+            .iter_from(&self.next_id)
+            .chain(self.blocks.iter().take_while(|(id, _)| *id < self.next_id))
     }
 
     /// The remembered rows of a key. Only a batch can have several.
@@ -167,10 +169,13 @@ impl OnceKeys {
             return Kept::OtherRequest;
         }
         if !last.row().is_batch() {
-            return last.reply().map_or(Kept::Index(last.index()), |reply| Kept::Reply(last.index(), reply.into()));
+            return last
+                .reply()
+                .map_or(Kept::Index(last.index()), |reply| Kept::Reply(last.index(), reply.into()));
         }
         let items = self.rows_of(key, &self.now).flat_map(Stored::items);
-        let mut items: Vec<_> = items.map(|(place, index, reply)| (place, index, Bytes::copy_from_slice(reply))).collect();
+        let mut items: Vec<_> =
+            items.map(|(place, index, reply)| (place, index, Bytes::copy_from_slice(reply))).collect();
         items.sort_unstable_by_key(|item| item.0);
         Kept::Batch(KeptBatch { items, last_place: last.row().place, last_index: last.index() })
     }
@@ -225,7 +230,14 @@ impl OnceKeys {
         true
     }
 
-    fn insert(&mut self, key: &Once, (class, end): (Class, u32), stamps: (u32, u32), index: u64, reply: Option<&[u8]>) {
+    fn insert(
+        &mut self,
+        key: &Once,
+        (class, end): (Class, u32),
+        stamps: (u32, u32),
+        index: u64,
+        reply: Option<&[u8]>,
+    ) {
         let first_end = end - end % SPAN_SECONDS;
         let used = self.now.seen_second;
         let last = self.by_end.get(&(class, first_end)).and_then(|ids| ids.last().copied());
@@ -304,12 +316,16 @@ impl OnceKeys {
 
     fn first_ended(&self, now: &Moment) -> Option<(Class, u32)> {
         let firsts = Class::ALL.into_iter().filter_map(|class| self.by_end.iter_from(&(class, 0)).next());
-        firsts.map(|(first, _)| *first).find(|(class, end)| end.saturating_add(SPAN_SECONDS - 1) < class.second(now))
+        firsts
+            .map(|(first, _)| *first)
+            .find(|(class, end)| end.saturating_add(SPAN_SECONDS - 1) < class.second(now))
     }
 
     fn free_evicted(&mut self) {
-        let lists = self.by_end.iter_from(&(Class::Stamped, 0)).take_while(|(end, _)| end.0 == Class::Stamped);
-        let has_left = |id: &BlockId| self.blocks.get(id).is_some_and(|it| it.last_index() <= self.now.evicted.through);
+        let lists =
+            self.by_end.iter_from(&(Class::Stamped, 0)).take_while(|(end, _)| end.0 == Class::Stamped);
+        let has_left =
+            |id: &BlockId| self.blocks.get(id).is_some_and(|it| it.last_index() <= self.now.evicted.through);
         // The blocks of one list are in the order of the log.
         let counts: Vec<_> = lists.map(|(end, ids)| (*end, ids.partition_point(has_left))).collect();
         for (end, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
@@ -328,7 +344,8 @@ impl OnceKeys {
         }
         let mut next = self.index.iter_from(&self.swept).map(|(entry, ())| *entry);
         let seen = next.by_ref().take(entries);
-        let outdated: Vec<u64> = seen.filter(|entry| !self.blocks.contains_key(&(*entry as BlockId))).collect();
+        let outdated: Vec<u64> =
+            seen.filter(|entry| !self.blocks.contains_key(&(*entry as BlockId))).collect();
         self.swept = next.next().unwrap_or(0);
         for entry in outdated {
             self.index.remove(&entry);
@@ -366,7 +383,9 @@ impl OnceKeys {
         // No key may leave unless the range has its time. So the log index stays below all blocks that are not chosen.
         let mut limit = u64::MAX;
         let blocks = self.oldest_first().map(|(_, block)| block);
-        for block in blocks.filter(|block| block.class == Class::Stamped && block.last_index() > now.evicted.through) {
+        for block in
+            blocks.filter(|block| block.class == Class::Stamped && block.last_index() > now.evicted.through)
+        {
             let is_old = block.used.saturating_add(WINDOW_SECONDS_MIN) < now.seen_second
                 && block.stamps.1.saturating_add(WINDOW_SECONDS_MIN) < now.log_second;
             if is_old && bytes > 0 && block.first_index <= limit {

@@ -88,6 +88,5 @@ impl LeaderState {
 
 /// A plain or timed key names only one command, and the group never skips a link's command by itself.
 fn session_of(number: Number) -> Option<u64> {
-    (number.session != 0 && LinkId::of(number).is_none() && !Once::marks(number))
-        .then_some(number.session)
+    (number.session != 0 && LinkId::of(number).is_none() && !Once::marks(number)).then_some(number.session)
 }

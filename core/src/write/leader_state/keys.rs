@@ -109,11 +109,13 @@ impl LeaderState {
                 (table.keys().known(key, &now), table.keys().count() + self.keys.in_flight.len() as u64)
             }
         };
-        let continues_batch = matches!((known, key.item), (Known::Through(last), Some(item)) if last < item.place);
+        let continues_batch =
+            matches!((known, key.item), (Known::Through(last), Some(item)) if last < item.place);
         if known != Known::Not && !continues_batch {
             return Err(Decision::Duplicate(record.number, Note::of(record)));
         }
-        if let Some((_, refusal)) = self.keys.put_off.as_ref().filter(|(number, _)| *number == record.number) {
+        if let Some((_, refusal)) = self.keys.put_off.as_ref().filter(|(number, _)| *number == record.number)
+        {
             return refuse(Outcome::NotCommitted(refusal.clone()));
         }
         let Some(life) = now.life_of(key) else { return refuse(Outcome::ReplyGone { index: 0 }) };
@@ -128,7 +130,11 @@ impl LeaderState {
         if now.may_have_evicted(key) {
             crate::sometimes!("a key is refused because it may have left early");
             // A client of release 0.2.4 would take the usual answer for the news that its command has run.
-            return refuse(if key.note.more_hash == 0 { final_refusal(NO_TIME) } else { Outcome::ReplyGone { index: 0 } });
+            return refuse(if key.note.more_hash == 0 {
+                final_refusal(NO_TIME)
+            } else {
+                Outcome::ReplyGone { index: 0 }
+            });
         }
         if key.item.is_some_and(|item| self.sessions.may_hold_batch(item.name_prefix)) {
             crate::sometimes!("the retry of a batch is sent to the session of its first attempt");

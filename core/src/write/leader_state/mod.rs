@@ -285,18 +285,24 @@ impl LeaderState {
         Plan { batch, decisions, entry: Some(entry) }
     }
 
-    fn open_or_close(&mut self, record: RecordRef<'_>, allowance: &mut Option<Allowance>) -> Result<(), Outcome> {
+    fn open_or_close(
+        &mut self,
+        record: RecordRef<'_>,
+        allowance: &mut Option<Allowance>,
+    ) -> Result<(), Outcome> {
         if let Some(Note::Close(session)) = Note::of(record) {
             self.sessions.close(session);
             return Ok(());
         }
-        let opening = Bincode::decode::<Opening>(record.payload).expect("the propose server has checked the opening");
+        let opening =
+            Bincode::decode::<Opening>(record.payload).expect("the propose server has checked the opening");
         if self.sessions.has_other_request(&opening.name) {
             return Err(key_reused());
         }
         // A session could not tell that an attempt has run with notes. So a batch gets one only where its items are sent there.
         if self.version_entry.versions.allow_notes()
-            && batch_name::prefix_of(&opening.name).is_some_and(|prefix| !self.sessions.may_hold_batch(prefix))
+            && batch_name::prefix_of(&opening.name)
+                .is_some_and(|prefix| !self.sessions.may_hold_batch(prefix))
         {
             return Err(Outcome::Expired);
         }
@@ -471,7 +477,15 @@ mod tests {
         let numbering = FenceState { last_index: 7, time: 100, ..FenceState::default() };
         let version_entry = VersionEntry::default();
         let token = Token::default();
-        let start = LeaderStart { token, numbering, version_entry, sessions, applied: Arc::default(), reached: 0, copy: None };
+        let start = LeaderStart {
+            token,
+            numbering,
+            version_entry,
+            sessions,
+            applied: Arc::default(),
+            reached: 0,
+            copy: None,
+        };
         LeaderState::new(ClusterId(1), 0, Model::StateMachine, |_| Ok(1), 3, start)
     }
 

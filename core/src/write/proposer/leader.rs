@@ -74,8 +74,18 @@ impl Proposer {
         let seen = (working.time(), self.replica.has_seen(working.time()));
         let (working, in_flight, pace) = (Some(working), FuturesOrdered::new(), WakePace::default());
         let (departures, pipeline) = (VecDeque::new(), Pipeline::new(&self.peers.shares().busy_groups));
-        let mut leader =
-            Leader { proposer: self, term, watch, working, in_flight, departures, pipeline, pace, skips, seen };
+        let mut leader = Leader {
+            proposer: self,
+            term,
+            watch,
+            working,
+            in_flight,
+            departures,
+            pipeline,
+            pace,
+            skips,
+            seen,
+        };
         let Err(Ended) = leader.run(first_version).await;
         leader.end();
     }

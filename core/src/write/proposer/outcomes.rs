@@ -128,7 +128,12 @@ fn outcomes_of_records(
 }
 
 /// The stored result of a duplicate. The results of a batch are fetched once for all its items, and stay in `last_batch`.
-fn kept(number: Number, note: Option<Note>, replica: &Replica, last_batch: &mut Option<(Number, KeptBatch)>) -> Kept {
+fn kept(
+    number: Number,
+    note: Option<Note>,
+    replica: &Replica,
+    last_batch: &mut Option<(Number, KeptBatch)>,
+) -> Kept {
     let Some(Note::Item(_, item)) = note else { return replica.kept(number, note) };
     if let Some((_, batch)) = last_batch.as_ref().filter(|(of, _)| *of == number) {
         return batch.item(item.place);

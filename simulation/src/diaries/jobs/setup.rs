@@ -132,8 +132,7 @@ impl Setup {
         }
         if *lock(&self.build) != Build::First {
             let sink = self.outside.sink(self.mirror.clone());
-            // The search for a feed's former name would shift the timing of the saved plans.
-            let mirror = changes::<Pages>(PAGES).exactly_once(MIRROR, sink).allow_repeats();
+            let mirror = changes::<Pages>(PAGES).exactly_once(MIRROR, sink);
             plan.add(mirror.batch_records(shape.batch_records));
         }
         definitions
@@ -155,7 +154,7 @@ impl Setup {
             return version.output_to::<Output>(REPORTS);
         }
         version.output::<Output>("sink", |name, events| {
-            events.exactly_once(name, self.outside.sink(self.sink.clone())).allow_repeats()
+            events.exactly_once(name, self.outside.sink(self.sink.clone()))
         })
     }
 }

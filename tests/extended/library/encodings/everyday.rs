@@ -93,10 +93,7 @@ async fn a_lazy_client_outlasts_a_late_start_and_takes_keys() {
         );
         assert_eq!(seats.propose_once(&once("first"), hold(2)).await.unwrap().index, 2);
         let other = seats.propose_once(&once("second"), hold(3)).await.err();
-        assert!(
-            matches!(other, Some(ProposeError::KeyReused)),
-            "{other:?}"
-        );
+        assert!(matches!(other, Some(ProposeError::KeyReused)), "{other:?}");
     }
     // A program may begin to bind its keys while they are in use.
     for (key, index) in

@@ -134,15 +134,14 @@ pub(super) fn coarse_tick() -> Option<u64> {
     }
 }
 
-pub(super) fn memory_bytes() -> u64 {
+pub(super) fn memory_bytes() -> Option<u64> {
     use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
     let own = Pid::from_u32(std::process::id());
-    let mut system = System::new();
+    let mut system = System::new().ok()?;
     system.refresh_memory();
     system.refresh_processes_specifics(ProcessesToUpdate::Some(&[own]), false, ProcessRefreshKind::nothing().without_tasks());
     let limit = system.process(own).and_then(|process| process.cgroup_limits());
-    // A process that may not read the system's files learns nothing, and must still take keys.
-    Some(limit.map_or(system.total_memory(), |limit| limit.total_memory)).filter(|bytes| *bytes > 0).unwrap_or(1 << 30)
+    Some(limit.map_or(system.total_memory(), |limit| limit.total_memory)).filter(|bytes| *bytes > 0)
 }
 
 pub(super) fn random_u64() -> u64 {
