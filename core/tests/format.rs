@@ -387,6 +387,7 @@ fn any_entry() -> impl Strategy<Value = Entry> {
 fn any_record() -> impl Strategy<Value = Record> {
     let numbers = (any::<u64>(), 0..=SEQUENCE_MAX, any::<u16>());
     (numbers, vec(any::<u8>(), 0..100)).prop_map(|((session, sequence, window), payload)| Record {
+        note: None,
         number: number(session, sequence, window),
         payload: payload.into(),
     })

@@ -34,7 +34,7 @@ use lovebird::serve::{CommandLine, Server, clap};
 use lovebird::{Keyed, Primary, feeds};
 use lovebird_webhook::Webhook;
 
-use service::{Arithmetic, Command, Operator};
+use service::{Arithmetic, Command};
 
 /// The name of the groups in the cluster's directory.
 const GROUPS: &str = "variables";

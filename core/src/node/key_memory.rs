@@ -34,7 +34,9 @@ const ALARM: &str = "key memory";
 
 impl UntypedNode {
     pub(super) fn watch_key_memory(&self, config: &Config) {
-        let limit = config.key_memory_bytes.unwrap_or_else(|| runtime::memory_bytes().unwrap_or(UNKNOWN_MEMORY_BYTES) / MEMORY_DIVISOR);
+        let limit = config
+            .key_memory_bytes
+            .unwrap_or_else(|| runtime::memory_bytes().unwrap_or(UNKNOWN_MEMORY_BYTES) / MEMORY_DIVISOR);
         self.life.tasks.add(runtime::spawn(keep_measuring(self.first.clone(), self.servers(), limit.max(1))));
         self.life.tasks.add(runtime::spawn(keep_evicting(self.first.clone(), self.servers())));
     }

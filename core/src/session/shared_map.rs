@@ -208,12 +208,6 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         Some(removed)
     }
 
-    /// Removes the first entry if its key is below `bound`, and returns its value.
-    pub(super) fn pop_below(&mut self, bound: &K) -> Option<V> {
-        let first = self.first_key().filter(|first| *first < bound)?.clone();
-        self.remove(&first)
-    }
-
     /// The entries whose keys are at least `key`.
     pub(super) fn iter_from(&self, key: &K) -> Iter<'_, K, V> {
         let mut path = Vec::new();
@@ -343,7 +337,13 @@ mod tests {
             let shrinks = step / 5000 % 2 == 1;
             match random.next_u64() % 4 {
                 0 => assert_eq!(map.remove(&key), model.remove(&key)),
-                _ if shrinks => assert_eq!(map.pop_below(&3000), model.pop_first().map(|(_, value)| value)),
+                _ if shrinks => {
+                    let first = map.first_key().copied();
+                    assert_eq!(
+                        first.and_then(|first| map.remove(&first)),
+                        model.pop_first().map(|(_, value)| value)
+                    );
+                }
                 _ => {
                     *map.get_or_default(key) += step;
                     *model.entry(key).or_insert(0) += step;

@@ -9,7 +9,9 @@ use lovebird::operations::KeyBudgets;
 use lovebird::settings::Config;
 use lovebird::{Client, OnceKey, Primary, ProposeError, Service};
 use lovebird_core::ports::runtime::unix_time;
-use lovebird_tests::in_memory::{ALL, Cluster, HookedSum, Sum, operator, restart_all, steady, three_nodes, until};
+use lovebird_tests::in_memory::{
+    ALL, Cluster, HookedSum, Sum, operator, restart_all, steady, three_nodes, until,
+};
 use tokio::time::sleep;
 
 const HOUR: Duration = Duration::from_hours(1);
@@ -25,7 +27,10 @@ fn stamped<S: Service>(cluster: &Cluster<S>, serial: u64) -> OnceKey {
     OnceKey::plain(format!("{:012x}70008{serial:015x}", now / 1_000_000))
 }
 
-async fn add_each<S: Service<Proposal = u64, Reply = u64>>(client: &Client<S>, keys: &[OnceKey]) -> Vec<Result<u64, ProposeError>> {
+async fn add_each<S: Service<Proposal = u64, Reply = u64>>(
+    client: &Client<S>,
+    keys: &[OnceKey],
+) -> Vec<Result<u64, ProposeError>> {
     let outcomes = join_all(keys.iter().map(|key| client.propose_once(key, 1))).await;
     outcomes.into_iter().map(|outcome| outcome.map(|committed| committed.index)).collect()
 }
@@ -115,7 +120,10 @@ async fn no_clock_expires_a_key_or_a_name_early() {
     let key = OnceKey::fresh();
     let numbered = Key { name: "producer".to_owned(), number: 1 };
     let indexes = async || {
-        (client.propose_once(&key, 1).await.unwrap().index, client.propose_as(&numbered, 1).await.map(|done| done.index))
+        (
+            client.propose_once(&key, 1).await.unwrap().index,
+            client.propose_as(&numbered, 1).await.map(|done| done.index),
+        )
     };
     assert_eq!(indexes().await, (1, Ok(2)));
     let log_time = |cluster: &Cluster<Sum>| cluster.node(1).status().clock.unwrap().log_time_ns.unwrap();
@@ -149,8 +157,12 @@ async fn refuses_another_command<S: Service<Proposal = u64, Reply = u64>>(mut cl
     let timed = OnceKey::timed("a", std::time::SystemTime::now() + HOUR);
     let each = async |command| {
         let stored = OnceKey::plain(fresh.as_str());
-        [client.propose_once(&stored, command).await, client.propose_as(&numbered, command).await, client.propose_once(&timed, command).await]
-            .map(|outcome| outcome.map(|committed| committed.reply))
+        [
+            client.propose_once(&stored, command).await,
+            client.propose_as(&numbered, command).await,
+            client.propose_once(&timed, command).await,
+        ]
+        .map(|outcome| outcome.map(|committed| committed.reply))
     };
     assert_eq!(each(1).await, [Ok(1), Ok(2), Ok(3)]);
     operator(&cluster, &[1]).take_snapshot().await.unwrap();

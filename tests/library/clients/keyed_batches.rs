@@ -77,7 +77,10 @@ async fn a_key_belongs_to_its_request_until_it_expires() {
     assert_eq!(add(&client, &key("first", true), 1..3).await, [Ok(1), Ok(3)]);
     restart_all(&mut cluster).await;
     for other in ["second", "third", "fourth"] {
-        assert_eq!(add(&client, &key(other, true), 2..4).await, [Err(ProposeError::KeyReused), Err(ProposeError::KeyReused)]);
+        assert_eq!(
+            add(&client, &key(other, true), 2..4).await,
+            [Err(ProposeError::KeyReused), Err(ProposeError::KeyReused)]
+        );
     }
     assert_eq!(add(&client, &key("first", true), 1..3).await, [Ok(1), Ok(3)]);
     cluster.advance_time(Duration::from_hours(25)).await;
@@ -106,9 +109,9 @@ async fn a_batch_is_one_entry() {
     let client = cluster.client();
     add(&client, &key("numbers", true), 0..1).await;
     let leader = cluster.leader().await;
-    let before = cluster.entries(leader).len();
+    let before = cluster.last_entry(leader).unwrap().raft_index;
     assert!(add(&client, &BatchKey::new("next", None, b"", true), 0..5000).await.iter().all(Result::is_ok));
-    assert_eq!(cluster.entries(leader).len(), before + 1);
+    assert_eq!(cluster.last_entry(leader).unwrap().raft_index, before + 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -119,7 +122,8 @@ async fn a_retry_after_the_upgrade_finds_the_session_of_its_first_attempt() {
     cluster.config = steady();
     restart_all(&mut cluster).await;
     let leader = cluster.leader().await;
-    until("version 9 is in force", || (cluster.node(leader).status().versions.library > 8).then_some(())).await;
+    until("version 9 is in force", || (cluster.node(leader).status().versions.library > 8).then_some(()))
+        .await;
 
     assert_eq!(add(&client, &key("first", true), 1..4).await, [Ok(1), Ok(3), Ok(6)]);
     assert_eq!(add(&client, &key("second", true), 1..2).await, [Err(ProposeError::KeyReused)]);

@@ -90,7 +90,10 @@ fn a_key_without_a_note_has_the_life_and_the_bytes_of_version_4() {
         let (number, note) = bare(below(600), below(40));
         let key = key((number, note));
         let reply = reply(if below(9) == 0 { Err("no") } else { Ok(&[7; 20][..below(20) as usize]) });
-        let kept = model.kept.get(&key.id).map_or(Kept::Nothing, |(index, reply)| Kept::Reply(*index, reply.clone().unwrap()));
+        let kept = model
+            .kept
+            .get(&key.id)
+            .map_or(Kept::Nothing, |(index, reply)| Kept::Reply(*index, reply.clone().unwrap()));
         assert_eq!(table.kept(number, None), kept);
         assert_eq!(table.kept(Once::bound(number, 1), None), kept, "a bound key repeats an unbound one");
         assert_eq!(table.keep_once(&key, index, &reply), kept == Kept::Nothing);
@@ -102,7 +105,8 @@ fn a_key_without_a_note_has_the_life_and_the_bytes_of_version_4() {
         if below(100) == 0 {
             let old = (&table, &table.sessions().links, &model, None::<u8>);
             assert_eq!(snapshot(&table, KEYS_VERSION), Bincode::encode(&old).unwrap());
-            table = restored(&table, [KEYS_VERSION, SURVIVAL_VERSION, BOUNDS_VERSION][below(3) as usize], time);
+            table =
+                restored(&table, [KEYS_VERSION, SURVIVAL_VERSION, BOUNDS_VERSION][below(3) as usize], time);
         }
     }
 }
@@ -133,7 +137,10 @@ fn no_command_runs_twice_within_its_expiry_whatever_leaves() {
                 11 => table = restored(&table, BOUNDS_VERSION, time),
                 12 if seed % 2 == 0 => {
                     let jump = below(5000) * SECOND;
-                    table.set_aging(Aging { unseen: table.sessions().aging.unseen + jump, ..table.sessions().aging });
+                    table.set_aging(Aging {
+                        unseen: table.sessions().aging.unseen + jump,
+                        ..table.sessions().aging
+                    });
                     time += jump;
                 }
                 _ => {}
@@ -156,12 +163,19 @@ fn no_command_runs_twice_within_its_expiry_whatever_leaves() {
                     continue;
                 }
                 for place in 0..=request.items.min(below(12) as u16) {
-                    let key = key(if request.items > 0 { item(place, true, request.key) } else { request.key });
+                    let key =
+                        key(if request.items > 0 { item(place, true, request.key) } else { request.key });
                     let has_run = request.first.is_some_and(|(_, last)| place <= last);
                     let is_new = match table.keys().known(&key, &now) {
                         Known::Not if now.may_have_evicted(&key) => {
-                            assert!(key.note.stamp + WINDOW_SECONDS_MIN < now.log_second, "a young key is refused");
-                            assert!(age.is_none_or(|age| age > WINDOW_SECONDS_MIN.into()), "a young key has left");
+                            assert!(
+                                key.note.stamp + WINDOW_SECONDS_MIN < now.log_second,
+                                "a young key is refused"
+                            );
+                            assert!(
+                                age.is_none_or(|age| age > WINDOW_SECONDS_MIN.into()),
+                                "a young key has left"
+                            );
                             refusals += 1;
                             break;
                         }
@@ -226,7 +240,11 @@ fn without_its_replies_a_batch_of_any_size_takes_the_same_memory() {
     let bytes_of = |items: u16, keeps_replies| {
         let mut table = SessionTable::default();
         for place in 0..items {
-            assert!(table.keep_once(&key(item(place, keeps_replies, stamped(1, 60, 0))), u64::from(place) + 1, &reply(Ok(&[7]))));
+            assert!(table.keep_once(
+                &key(item(place, keeps_replies, stamped(1, 60, 0))),
+                u64::from(place) + 1,
+                &reply(Ok(&[7]))
+            ));
         }
         (table.keys().bytes() - table.keys().reply_bytes(), table.keys().reply_bytes())
     };
@@ -295,7 +313,8 @@ fn numbered_keys_follow_their_budgets_and_stay_bound() {
         table.keep(number, 0, sequence, b"abc", WhenFull::Refuse);
         table.bind(number, 7);
         table = restored(&table, BOUNDS_VERSION, 0);
-        let results = [None, Some(Note::Request(7)), Some(Note::Request(8))].map(|note| table.kept(number, note));
+        let results =
+            [None, Some(Note::Request(7)), Some(Note::Request(8))].map(|note| table.kept(number, note));
         assert_eq!(results, [kept.clone(), kept, Kept::OtherRequest]);
     }
 }

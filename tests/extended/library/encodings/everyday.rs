@@ -1,6 +1,6 @@
 use std::time::{Duration, SystemTime};
 
-use lovebird::clients::{Cause, Key};
+use lovebird::clients::Key;
 use lovebird::feeds::events;
 use lovebird::services::NoService;
 use lovebird::{Context, Data, OnceKey, Primary, ProposeError, Read, Service};

@@ -139,7 +139,11 @@ pub(super) fn memory_bytes() -> Option<u64> {
     let own = Pid::from_u32(std::process::id());
     let mut system = System::new().ok()?;
     system.refresh_memory();
-    system.refresh_processes_specifics(ProcessesToUpdate::Some(&[own]), false, ProcessRefreshKind::nothing().without_tasks());
+    system.refresh_processes_specifics(
+        ProcessesToUpdate::Some(&[own]),
+        false,
+        ProcessRefreshKind::nothing().without_tasks(),
+    );
     let limit = system.process(own).and_then(|process| process.cgroup_limits());
     Some(limit.map_or(system.total_memory(), |limit| limit.total_memory)).filter(|bytes| *bytes > 0)
 }
