@@ -13,10 +13,10 @@ const ERRORS: [(u16, &str); 10] = [
     (400, "The request is invalid, or the leader has rejected it."),
     (403, "The caller or its web page may not do this, or the service was deleted."),
     (404, "The key is empty, or there is no such row to read."),
-    (410, "The cluster no longer has the record, or the reply for this idempotency key."),
+    (410, "The cluster no longer has the record, this idempotency key, or its reply."),
     (413, "The body is too large."),
     (415, "The body is compressed."),
-    (422, "The idempotency key belongs to another request, or the command has failed and was skipped."),
+    (422, "Another request has run under this idempotency key, or the command was skipped."),
     (
         500,
         "A value cannot be encoded or decoded, a query has panicked, or a command with a key was rejected.",
@@ -54,7 +54,7 @@ fn parameters() -> Value {
             "Idempotency-Key",
             json!({ "type": "string", "minLength": 1 }),
             "A repeated request with this key takes effect once, and gets the first reply. \
-             It is a text in ASCII, such as a UUID, or NAME/NUMBER with numbers that grow from 1.",
+             Send a new UUIDv7. Any other text in ASCII works too, and NAME/NUMBER needs numbers that grow from 1.",
         ),
         query(
             "timeout_ms",
