@@ -8,7 +8,7 @@
 //! | 410 | `error`; `outcome`: `expired` or `settled` | the `Idempotency-Key` is too old: the reply is gone, and nothing is executed |
 //! | 410 | `error`, `first` | the log no longer holds the record (`log.rs`), or no node keeps the state for `at` |
 //! | 422 | `index`, `error` | the command is in the log, but the service refused it |
-//! | 422 | `error`; `outcome`: `not-committed` | the plain `Idempotency-Key` was used for another body |
+//! | 422 | `error`; `outcome`: `settled` | another request has run under the `Idempotency-Key` |
 //! | 500 | `error`, sometimes `index` | the client and the nodes use different types, the service panicked during the query, or a retry under a key was refused |
 //! | 503 | `error`; `outcome`: `not-committed`; if the request was a read, also `index` | no majority answered in time. The command never takes effect |
 //! | 504 | `error`; `outcome`: `unknown` | no majority answered in time. The command may take effect, so repeat it only with its `Idempotency-Key` |

@@ -83,7 +83,8 @@ pub enum ProposeError {
     ///
     /// - The client has confirmed earlier that it no longer needs the reply.
     /// - The replies to one batch of commands did not fit into one message (32 MiB).
-    /// - The client had to ask again, and later replies have taken the place of this one. A group stores 64 MiB of replies.
+    /// - The client had to ask again, and later replies have taken the place of this one. A group stores 64 MiB of replies for
+    ///   sessions and numbered keys. Those for other keys share the node's memory for keys.
     #[error("the command was applied, but its reply is no longer available")]
     ReplyGone {
         /// The log index of the command, if it is still known.

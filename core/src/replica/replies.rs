@@ -18,7 +18,7 @@ use crate::planted::{self, Bug};
 use crate::ports::runtime;
 use crate::session::{Admission, SessionTable, WhenFull};
 
-/// Returns the time that decides whether a session has expired. This is log time, except with a planted bug.
+/// Returns the time from which the age of sessions and keys follows. This is log time, except with a planted bug.
 pub(super) fn session_time(log_time: u64) -> u64 {
     if planted::is(Bug::ExpireByLocalClock) { runtime::unix_time() } else { log_time }
 }

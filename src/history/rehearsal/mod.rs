@@ -203,7 +203,7 @@ fn name_in(label: &str) -> &str {
     label.split_once('/').map_or(label, |(name, _)| name)
 }
 
-/// Whether the library has made this name for its feeds, or the server for the idempotency keys of another name.
+/// Whether the library has made this name for its feeds, or the server of release 0.2.4 for the idempotency keys of another name.
 fn is_of_library(name: &str) -> bool {
     name.starts_with("lovebird.") || name.ends_with(".keys")
 }

@@ -378,7 +378,7 @@ pub(crate) enum Online {
         #[arg(long, conflicts_with_all = ["group", "hold", "release"])]
         hold_all: bool,
     },
-    /// Shows how much of their budgets the idempotency keys and the stored replies use. The options raise these
+    /// Shows the idempotency keys and the stored replies of each Raft group. The options raise their
     /// budgets. A budget never falls.
     Keys(Keys),
     /// Shows how far back each node keeps old snapshots and records, and lists the registered subscribers.
@@ -399,7 +399,7 @@ pub(crate) enum Online {
     /// lists the failed and the skipped records.
     Skip(Skip),
     /// Moves the cluster's clock (log time) forward to match the wall clocks of most voters. Timers that
-    /// become due fire, and idempotency keys that become too old expire. You cannot undo this command.
+    /// become due fire, and the deadlines of timed idempotency keys pass. You cannot undo this command.
     CorrectTime,
     /// Lets a cluster with nearly full disks accept commands for ten minutes, so that you can delete data.
     /// Stop your other writers first.

@@ -19,13 +19,10 @@ impl Operator {
     /// **A budget never falls**, so make sure that each replica has the memory. The budgets are in the log, in
     /// snapshots and in backups.
     ///
-    /// The first raise switches the group to [version 6](crate::format::versions) of the library's rules. All
-    /// members must answer, and the cluster cannot go back to a release without that version.
-    ///
     /// ```no_run
     /// # use lovebird_core::{client::operator::{Operator, OperatorError}, session::KeyBudgets};
     /// # async fn example(operator: Operator) -> Result<(), OperatorError> {
-    /// // Enough for 115 new keys a second, if each is remembered for a day.
+    /// // The group takes this many keys even when the nodes' memory for keys is full.
     /// operator.raise_key_budgets(KeyBudgets::default().with_keys(10_000_000)).await?;
     /// # Ok(())
     /// # }

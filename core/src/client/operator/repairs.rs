@@ -68,8 +68,8 @@ impl Operator {
         .await
     }
 
-    /// Moves log time forward in all groups, to the time on which most voters' wall clocks agree. **Timers then fire and keys expire, and
-    /// log time never goes back.** Returns a sentence that says how far it has moved.
+    /// Moves log time forward in all groups, to the time on which most voters' wall clocks agree. **Timers then fire, timed keys expire,
+    /// and log time never goes back.** Returns a sentence that says how far it has moved.
     ///
     /// # Errors
     /// [`OperatorError::Refused`] if the clocks do not agree, or if a member does not answer. The other members have then moved.
