@@ -119,12 +119,13 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} of {{ $labels.cluster }} has repaired a file or a replica."
           manual: docs/recovery.md#a-file-is-damaged
+      # The budget `keys` is a node's memory for idempotency keys, so this covers the trouble key_memory.
       - alert: LovebirdKeyBudgetNearlyFull
         expr: max by (job, namespace, cluster, name, budget) (lovebird_key_budget_used_ratio{budget!="session_reply_bytes"}) > 0.75
         labels: { severity: warning }
         annotations:
           summary: "The budget {{ $labels.budget }} of {{ $labels.cluster }} is nearly used up."
-          manual: docs/guide/retries.md#budgets
+          manual: docs/reference/keys.md#memory
 
   - name: lovebird-shards
     rules:

@@ -5,9 +5,9 @@
 //!
 //! # Other pages
 //!
-//! The glossary, the guarantees, the audit and the pages for operators are Markdown files in the folder `docs` of the repository and of
-//! this crate's package. `docs/README.md` is their index. The simulator's reference is the README of the crate `lovebird-simulation`. For
-//! certificates, also see [`crate::security`].
+//! The glossary, the guarantees, the audit, the reference on idempotency keys (`docs/reference/keys.md`) and the pages for operators are
+//! Markdown files in the folder `docs` of the repository and of this crate's package. `docs/README.md` is their index. The simulator's
+//! reference is the README of the crate `lovebird-simulation`. For certificates, also see [`crate::security`].
 
 #![allow(rustdoc::redundant_explicit_links, reason = "a link needs its label outside rustdoc")]
 
@@ -65,6 +65,7 @@ macro_rules! page {
             "[formats]: crate::guide#other-pages\n",
             "[glossary]: crate::guide#other-pages\n",
             "[guarantees]: crate::guide#other-pages\n",
+            "[keys]: crate::guide#other-pages\n",
             "[kubernetes]: crate::guide#other-pages\n",
             "[manual]: crate::guide#other-pages\n",
             "[mixed-world]: crate::guide#other-pages\n",

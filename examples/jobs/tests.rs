@@ -92,10 +92,9 @@ async fn an_attempt_outlasts_its_leader() -> Result<(), ProposeError> {
 #[tokio::test]
 async fn a_key_gives_the_same_reply_through_any_node() -> Result<(), ProposeError> {
     let cluster = Cluster::start(3, Tasks::default).await;
-    let key = OnceKey::plain("invoice-4711");
+    let key = OnceKey::fresh();
     let first = cluster.node(1).client().propose_once(&key, add()).await?;
     let again = cluster.node(2).client().propose_once(&key, add()).await?;
-    println!("first: {:?}, again: {:?}", first.reply, again.reply);
     assert_eq!(first, again);
     Ok(())
 }
