@@ -25,7 +25,7 @@ WRITE_TIMEOUT_MS = 120_000
 
 # The library versions that the old and the new program activate.
 OLD_VERSION = 2
-NEW_VERSION = 8
+NEW_VERSION = 9
 
 # Only the shards of these variables are busy.
 VARIABLES = "abcdefgh"

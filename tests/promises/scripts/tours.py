@@ -246,6 +246,7 @@ def server(tour: Tour) -> None:
     record = json.loads(tour.send("http1", put.replace("1", "null"))[2])["index"]
     event = json.loads(tour.send("http1", f"GET /events?group=0&from={record}")[2])
     tour.note("GET /events (the value is null)", shape(json.loads(event["data"]), "data"))
+    tool(tour, "groups")
     tool(tour, "correct-time", "groups delete rows", "groups delete rows --destroy-data", "groups")
     until("the name is deleted", lambda: tour.send("http1", put)[0] == 403)
     tour.ask("http1", put, "deleted")

@@ -56,7 +56,7 @@ class Clients(unittest.TestCase):
         self.assertIs(pay("yacht", 1000).parsed.reply, models.ReplyOutput.NOTENOUGHMONEY)
         reused = pay("rent", 31)
         self.assertEqual(reused.status_code, 422)
-        self.assertIs(reused.parsed.outcome, models.LovebirdFailureOutcome.NOT_COMMITTED)
+        self.assertIs(reused.parsed.outcome, models.LovebirdFailureOutcome.SETTLED)
         self.assertEqual(pay("gift", -1).parsed.line, 1)
 
     def test_a_topic_feeds_a_job_and_a_table_keeps_each_part_of_its_row(self):

@@ -4,8 +4,10 @@ use std::fs;
 
 use lovebird_tests::harness::node::LONG;
 use lovebird_tests::harness::{Cluster, until};
+use tokio::runtime::Runtime;
 
 use crate::support::{address, at, files, json, run, spawn};
+use crate::tls::service::{Arithmetic, Command, Operator};
 
 #[test]
 #[ignore = "slow"]
@@ -96,7 +98,7 @@ fn the_backups_of_0_2_0_are_imported() {
     }
 }
 
-/// Plain keys leave records in group 0. They must not look like data from a time without groups, however late the groups start.
+/// Under release 0.2.4, plain keys have left records in group 0. They must not look like data from a time without groups, however late the groups start.
 #[test]
 #[ignore = "slow"]
 fn a_server_with_groups_and_plain_keys_starts_after_each_restore() {
@@ -105,6 +107,11 @@ fn a_server_with_groups_and_plain_keys_starts_after_each_restore() {
         cluster.http(1).keyed("a-plain-key-of-some-length", "x+=5", LONG).unwrap().body["value"].clone()
     };
     assert_eq!(add(&cluster), 5);
+    Runtime::new().unwrap().block_on(async {
+        let first_group = lovebird::connect::<Arithmetic>("test", [address(&cluster, 1)]).with_timeout(LONG);
+        let no_effect = Command { name: "_".to_owned(), operator: Operator::Multiply, operand: 1 };
+        assert_eq!(first_group.propose(no_effect).await.unwrap().index, 1);
+    });
     let directory = cluster.directory().join("backups");
     let backup = json(&format!("export --out {} {}", directory.display(), at(&cluster, &[1])));
     for _ in 0..12 {

@@ -145,15 +145,19 @@ fn a_key_belongs_to_the_items_and_not_to_their_spelling() {
         format!("[{tea}]"),
     ] {
         let (status, answer) = append(&other);
-        assert_eq!((status, &answer["outcome"]), (422, &json!("not-committed")), "{other}: {answer}");
+        assert_eq!((status, &answer["outcome"]), (422, &json!("settled")), "{other}: {answer}");
     }
 
-    // Only one shard has seen this key. The other shard must not apply its part either.
-    assert_eq!(post(&cluster, 1, "/topics/orders/batch", "two", &orders(1).to_string()).0, 200);
-    let (status, answer) = post(&cluster, 1, "/topics/orders/batch", "two", &orders(7).to_string());
-    assert_eq!((status, &answer["results"]), (422, &Value::Null), "{answer}");
-    // The first request could as well be the wrong one, so the answer must not invite a new key.
-    assert_eq!(answer["outcome"], "unknown");
+    // Only one shard has seen this key. The other shard applies its part, once.
+    let order = |count| post(&cluster, 1, "/topics/orders/batch", "two", &orders(count).to_string());
+    let one = order(1);
+    let seven = order(7);
+    assert_eq!((one.0, seven.0), (200, 207), "{one:?} {seven:?}");
+    for result in seven.1["results"].as_array().unwrap() {
+        let knows_key = result["group"] == one.1["results"][0]["group"];
+        assert_eq!(result["status"].as_u64(), knows_key.then_some(422), "{seven:?}");
+    }
+    assert_eq!([order(1), order(7)], [one, seven]);
 
     let without_replies = || post(&cluster, 1, "/batch?keep-replies=false", "three", r#"["x","x"]"#);
     assert_eq!(each(&without_replies().1, "reply"), json!([1, 2]));
@@ -208,11 +212,10 @@ fn an_item_that_needs_a_newer_version_fails_alone() {
         assert_eq!((status, each(&answer, "status")), (207, json!([null, of_item, null, null])), "{answer}");
         assert!(answer["item"] == 1 && answer["error"].as_str().unwrap().contains("needs version 2"));
     }
-    // The group of all keys notices the reuse in any shard, and on either route.
-    for number in 3..9 {
-        assert_eq!(post(&cluster, 1, "/batch", "one", &create(number).to_string()).0, 422);
+    // The shard notices the reuse on either route.
+    for path in ["/batch", "/commands"] {
+        assert_eq!(post(&cluster, 1, path, "one", &create(1).to_string()).0, 422, "{path}");
     }
-    assert_eq!(post(&cluster, 1, "/commands", "one", &create(1).to_string()).0, 422);
 }
 
 #[test]

@@ -37,13 +37,13 @@ fn keys_and_streams_continue_on_another_node() {
         post(&cluster, 2, "/commands", &format!("{:?}", show(0)), &format!("\u{feff}{:#}", create(0))),
         first[0]
     );
-    for number in 1..12 {
-        assert_eq!(post(&cluster, 3, "/commands", &show(0), &create(number).to_string()).0, 422);
-    }
+    let cheaper = create(0).to_string().replace("12.50", "10.00");
+    assert_eq!(post(&cluster, 3, "/commands", &show(0), &cheaper).0, 422);
     let hold = |seat| json!({ "type": "hold", "show": show(0), "seats": [seat], "hold_ms": 1 }).to_string();
     let held = post(&cluster, 2, "/commands", "ann/1", &hold(7));
     assert_eq!(held.1["reply"]["total"], "12.50");
-    assert_eq!(post(&cluster, 3, "/commands", "ann/1", &hold(8)), held);
+    assert_eq!(post(&cluster, 3, "/commands", "ann/1", &hold(7)), held);
+    assert_eq!(post(&cluster, 3, "/commands", "ann/1", &hold(8)).0, 422);
     let past = post(&cluster, 2, &format!("/queries?at={}", held.1["index"]), "", &query(0));
     assert_eq!(past.1["answer"]["held"], json!({ "7": held.1["reply"]["until"] }));
 
@@ -115,7 +115,7 @@ fn several_statements_under_one_key_each_run_once() {
                 "{body}"
             );
         }
-        assert!("abcdx".chars().all(|name| post(&cluster, 1, "/", &show(1), &format!("{name}+=1")).0 == 422));
+        assert_eq!([&*show(1), "ann/1"].map(|key| post(&cluster, 1, "/", key, "x+=1").0), [422; 2]);
         assert_eq!(post(&cluster, 1, "/", "", "x+=1; x+=").0, 400);
         assert_eq!(post(&cluster, 1, "/", "", "x+=1; x/=0; x+=1").1["results"][0]["value"], 13);
         assert_eq!(post(&cluster, 1, "/queries", "", "\"x\"").1["answer"], 13);

@@ -186,16 +186,15 @@ fn sessions_and_keys_work_through_each_node_but_only_for_their_owner() {
         let through_second = runtime.block_on(async {
             let client = lovebird::connect_tls::<Visits>(certificates.tls(owner), [&cluster.nodes[1].raft]);
             let client = client.with_timeout(WAIT_TIMEOUT);
-            let plain = client.propose_once(&OnceKey::plain("invoice"), "tea".into()).await;
+            let plain = client.propose_once(&OnceKey::plain("invoice").unbound(), "tea".into()).await;
             let numbered = client.propose_as(&Key { name: "web".into(), number: 1 }, "tea".into()).await;
             [plain.unwrap().reply, numbered.unwrap().reply]
         });
-        let over_http =
+        assert_eq!(through_second, replies);
+        // The route finds both keys. The numbered one is bound to a command, and so belongs to no request.
+        let [plain, numbered] =
             ["invoice", "web/1"].map(|key| post_as(&cluster, &certificates.flags(owner), "/commands", key));
-        assert_eq!(
-            (through_second, over_http.map(|(_, body)| body["reply"].as_u64().unwrap())),
-            (replies, replies)
-        );
+        assert_eq!((plain.1["reply"].as_u64(), numbered.0), (Some(replies[0]), 422));
     }
 
     let send = |owner, node: usize, kind, number, payload: Vec<u8>| {
