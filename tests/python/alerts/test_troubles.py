@@ -189,6 +189,14 @@ class Site:
         with store.open("r+b") as file:
             os.pwrite(file.fileno(), b"damage" * 2000, store.stat().st_size // 2)
 
+    def fill_key_memory(self):
+        """The replies to five batches take 850 kB. The operator has assured them, so none is dropped."""
+        self.cluster.tool("keys", "--max-reply-mib=64")
+        self.cluster.write(f"large+={2**62}")
+        items = [{"name": "large", "operator": "Add", "operand": 1}] * 10_000
+        for number in range(5):
+            self.cluster.call("/batch", items, headers={"Idempotency-Key": f"batch-{number}"})
+
     def retire(self):
         cluster = self.cluster
         run(
@@ -219,6 +227,7 @@ class Site:
 CURRENT = Serves("the node has applied all that was committed")
 FORWARDED = Serves("the leader executes the command, and the other nodes are a majority")
 NO_WRITE = Serves("only a write can show this, and there is none")
+NO_KEY = Serves("the command has no idempotency key")
 IN_TROUBLE = "LovebirdNodeInTrouble"
 
 FULL = Named("full_disk", "no room for commands", "LovebirdDiskFull", False, "disk is full", FORWARDED)
@@ -284,6 +293,12 @@ TABLE = {
         Named("damaged", "is damaged", IN_TROUBLE, True, *[Serves("it needs no damaged page")] * 2),
         program="ledger",
         flags=("--store=sqlite",),
+        size=1,
+    ),
+    "full_key_memory": Row(
+        Site.fill_key_memory,
+        Named("key_memory", "--key-memory-mib", "LovebirdKeyBudgetNearlyFull", True, CURRENT, NO_KEY),
+        flags=("--key-memory-mib=1",),
         size=1,
     ),
     "removed": Row(

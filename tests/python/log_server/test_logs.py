@@ -182,6 +182,12 @@ class Faults(Base):
             numbers = [it["value"][0] for it in records if it["key"] == f"k{key}"]
             self.assertEqual(numbers, list(range(key, count, 10)))
 
+        # Without a quorum, the route cannot even find the topic. It must not deny the earlier attempts.
+        cluster.kill(2, 3)
+        path = "/topics/file/records?timeout_ms=300"
+        retry = cluster.send(1, path, body, headers={"Idempotency-Key": "the-file"})
+        self.assertEqual((retry.status, retry.json()["outcome"]), (504, "unknown"), retry)
+
     def test_a_reader_resumes_among_rows_whose_log_has_expired_and_notices_a_restore(self):
         cluster = self.enterContext(LogServers(size=1)).start().ready()
         cluster.create("/tables/old", retention={"seconds": 1})

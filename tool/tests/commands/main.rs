@@ -27,6 +27,7 @@ mod feeds_restored;
 mod groups;
 mod history;
 mod keys;
+mod key_memory;
 mod repairs;
 mod reshape;
 mod retirement;
