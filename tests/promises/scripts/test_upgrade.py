@@ -15,7 +15,7 @@ import shutil
 import sys
 import threading
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -29,6 +29,7 @@ from harness.postgres import Postgres
 from harness.processes import Process, run
 from harness.programs import program
 from harness.waiting import eventually, until
+from retries import uuid7
 from tours import ACCOUNTS, MIRRORED
 
 NODES = (1, 2, 3)
@@ -51,6 +52,9 @@ class Workload:
     # The steps follow `group`. At a node's restart, `further_groups` get a snapshot too.
     group = "0"
     further_groups = ()
+
+    # The group in which the old build keeps the idempotency keys of all shards.
+    key_groups = ()
 
     # Whether a restored cluster can take further writes.
     continues_after_restore = True
@@ -75,16 +79,24 @@ class Workload:
 
 
 class Ledger(Workload):
-    """A state on disk, whose events a feed delivers exactly once into a file."""
+    """A state on disk, whose events a feed delivers exactly once into a file. It gets each kind of key."""
 
     program = "ledger"
 
-    def __init__(self, flags, group):
+    def __init__(self, flags, group, key_groups=()):
         self.flags = (*flags.split(), "--sink=sink")
         self.group = group
+        self.key_groups = key_groups
+        self.uuids = defaultdict(uuid7)
 
     def write(self, cluster, number):
-        answer = cluster.post("/commands", {"account": "ann", "bytes": 100}, key=number)
+        entry = {"account": "ann", "bytes": 100}
+        keys = (f"write-{number}", self.uuids[number], f"writer-{number // 100}/{number}", f"batch-{number}")
+        headers = {"Idempotency-Key": keys[number % 4]}
+        if number % 4 == 3:
+            [answer] = cluster.call("/batch", [entry], headers=headers)["results"]
+        else:
+            answer = cluster.call("/commands", entry, headers=headers)
         assert_equal(answer["reply"], number)
 
     def operate(self, cluster):
@@ -100,6 +112,12 @@ class Ledger(Workload):
         assert file.exists()
         _cursor, events = json.loads(file.read_text())
         assert_equal(events, [["ann", number] for number in range(1, max(count, len(events)) + 1)])
+
+    def check_at_rest(self, cluster):
+        """Retries the first and the last key of each kind."""
+        for offset in range(4):
+            self.write(cluster, 1 + offset)
+            self.write(cluster, cluster.written - offset)
 
 
 class Sql(Workload):
@@ -503,6 +521,9 @@ class Deployment(Cluster):
             return ["0"]
         return ["0", "directory", *(group["group"] for group in self.operate("groups --all")["groups"])]
 
+    def key_groups(self):
+        return tuple(group for group in self.groups() if ".keys/" in group)
+
     def library_versions(self):
         """The active library version of each group."""
         versions = {group: self.operate(f"versions --group {group}") for group in self.groups()}
@@ -565,10 +586,14 @@ def upgrade_and_roll_back(cluster):
         cluster.catch_up_by_snapshot(3, "old")
         cluster.lead(3, rest=2)
         cluster.workload.operate(cluster)
+        if has_many_groups:
+            # An old node does not pin a shard that it has begun.
+            cluster.operate("versions --hold-all")
         cluster.switch(3, "new")
     cluster.check()
 
     # The pin keeps the way back open, even after all nodes have run the new build.
+    assert_equal(cluster.key_groups(), cluster.workload.key_groups)
     found = cluster.library_versions()
     assert_equal({group: found[group] for group in pinned}, pinned)
     cluster.follow("new")
@@ -585,6 +610,7 @@ def upgrade_and_roll_back(cluster):
         cluster.operate("versions --all --release" if has_many_groups else "versions --release")
         newest = cluster.operate("versions --group 0")["members"][0]["supported"]["library"]
         assert newest > min(pinned.values()), f"the pin has held nothing back: {pinned}"
+        eventually(lambda: assert_equal(cluster.key_groups(), ()))
         eventually(lambda: assert_equal(set(cluster.library_versions().values()), {newest}))
         cluster.wait_for_writes()
     cluster.check()
@@ -605,7 +631,7 @@ def upgrade_and_roll_back(cluster):
 def main(old, new, *names):
     workloads = {
         "redb": Ledger("--store redb", "0"),
-        "sqlite": Ledger("--store sqlite --groups 1", "accounts/0"),
+        "sqlite": Ledger("--store sqlite --groups 1", "accounts/0", key_groups=("accounts.keys/0",)),
         "sql": Sql(),
         "job": Pipeline(),
         "source": Source(),
