@@ -5,9 +5,10 @@
 //! |---|---|
 //! | the code in the manual and the examples | `scripts/manual.py` takes it from git, applies the changelog's upgrade steps, and compiles it against the present crates. The part `manual` of `.ci/run` also runs its tests |
 //! | flags, routes, exit codes, JSON fields | `interface/` lists them. `scripts/interface.py` uses the programs, and compares |
-//! | data directories, backups and archives | [`data`], `format_5` to `format_15`, `kafka_members`, `release_0_2_2` and `release_0_2_3` open `fixtures/`. Those of 0.1 are in `tests/library/upgrades`. `tests/extended/library/feeds` opens format 3, and `tool/tests/commands/feeds_restored.rs` format 4 |
+//! | data directories, backups and archives | [`data`], `format_5` to `format_16`, `kafka_members`, `release_0_2_2` and `release_0_2_3` open `fixtures/`. Those of 0.1 are in `tests/library/upgrades`. `tests/extended/library/feeds` opens format 3, and `tool/tests/commands/feeds_restored.rs` format 4 |
 //! | the last release's nodes and tool in one cluster with the present ones | `.ci/upgrade` builds the old programs, and runs `tool/tests/commands/upgrades/releases.rs` |
 //! | a rollback while a pin is set, with states on disk, feeds, jobs, sources, consumer groups, an archive, a mirror, loads and a shared port | `.ci/upgrade` also runs `scripts/test_upgrade.py` |
+//! | each kind of idempotency key, through old and new nodes, and an old subscriber | `.ci/upgrade` also runs `scripts/retries.py` |
 //! | no failed write while a thousand idle shards are upgraded | `.ci/upgrade` also runs `scripts/idle_shards.py` |
 //!
 //! Release 0.2.1 writes formats up to 8, 0.2.2 up to 12, 0.2.3 up to 13, and 0.2.4 up to 14. The fixtures of formats 3 to 14 come from
@@ -49,6 +50,7 @@ mod format_12;
 mod format_13;
 mod format_14;
 mod format_15;
+mod format_16;
 mod kafka_members;
 mod release_0_2_2;
 mod release_0_2_3;

@@ -59,6 +59,11 @@ impl<S: Service> RealNode<S> {
         self.cluster.set_service(move |_| make());
     }
 
+    /// Gives the node another wall clock from its next start on.
+    pub fn set_wall_clock(&mut self, wall_clock: fn() -> u64) {
+        self.cluster.config.wall_clock = wall_clock;
+    }
+
     pub async fn start(&mut self) -> Node<S> {
         self.cluster.restart(self.id).await;
         self.node().clone()
