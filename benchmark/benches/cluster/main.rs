@@ -194,6 +194,11 @@ impl Run<'_> {
             PartName::Failover => parts::failover::measure(dir, scale).boxed_local(),
             PartName::Distance => parts::distance::measure(dir, scale, options).boxed_local(),
             PartName::Batches => parts::batches::measure(dir, scale).boxed_local(),
+            PartName::Keys => parts::keys::measure(dir, scale).boxed_local(),
+            PartName::Endurance => parts::keys::endurance::measure(dir, scale).boxed_local(),
+            PartName::Defaults => {
+                parts::defaults::measure(dir, scale, options.older.as_deref()).boxed_local()
+            }
             PartName::Groups => parts::groups::writes::measure(dir, scale).boxed_local(),
             PartName::ManyGroups => parts::groups::many(dir, scale).boxed_local(),
             PartName::Ledger => parts::ledger::measure(dir, scale).boxed_local(),

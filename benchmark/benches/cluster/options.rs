@@ -48,6 +48,12 @@ pub(crate) enum PartName {
     Distance,
     /// Writes over HTTP, with 100 in a request, beside the Rust client.
     Batches,
+    /// Writes over HTTP with and without idempotency keys, and the memory of a key. Needs 4 GB of free disk space.
+    Keys,
+    /// A long run of writes with keys. It runs only on request: see `--endurance`.
+    Endurance,
+    /// Writes over HTTP with the default settings, beside release 0.2.4 or a stand-in for it: see `--older`.
+    Defaults,
     /// Writes that are spread over 1, 8 and 64 groups.
     Groups,
     /// 1,000 groups that are idle, or lose a node.
@@ -112,6 +118,19 @@ pub(crate) struct Options {
     #[arg(long)]
     seconds: Option<f64>,
 
+    /// Selects the part `endurance`, as --only does, and sets its number of writes [default: 30000000].
+    #[arg(long, value_name = "WRITES", value_parser = clap::value_parser!(u64).range(10..))]
+    endurance: Option<u64>,
+
+    /// The nodes' memory for keys in that part. The last two minutes of keys must fit, so allow 10 MiB for each 1,000 writes a second
+    /// [default: an eighth of the machine's memory].
+    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1..))]
+    key_memory_mib: Option<u32>,
+
+    /// The absolute path of this program in a build of release 0.2.4, as the baseline of the part `defaults`.
+    #[arg(long, value_name = "PROGRAM")]
+    pub(crate) older: Option<PathBuf>,
+
     /// Leaves out the turns under `perf` in the parts `round` and `nodes`.
     #[arg(long)]
     without_perf: bool,
@@ -171,11 +190,17 @@ pub(crate) enum Child {
 impl Options {
     /// Parses the command line. If it is invalid, prints the error and ends the process.
     pub(crate) fn read() -> Options {
-        Options::parse()
+        let mut options = Options::parse();
+        options.only.extend(options.endurance.map(|_| PartName::Endurance));
+        options
     }
 
     pub(crate) fn wants(&self, part: PartName) -> bool {
-        let is_default = part != PartName::Instructions || (cfg!(feature = "instructions") && !self.smoke);
+        let is_default = match part {
+            PartName::Instructions => cfg!(feature = "instructions") && !self.smoke,
+            PartName::Endurance => self.smoke,
+            _ => true,
+        };
         (self.only.is_empty() && is_default) || self.only.contains(&part)
     }
 
@@ -201,6 +226,10 @@ impl Options {
         if let Some(seconds) = self.seconds {
             scale.slice = std::time::Duration::from_secs_f64(seconds);
         }
+        if let Some(writes) = self.endurance {
+            scale.keys.endurance_writes = writes;
+        }
+        scale.keys.memory_mib = self.key_memory_mib.or(scale.keys.memory_mib);
         if !self.store_mb.is_empty() {
             scale.on_disk.sizes_mb.clone_from(&self.store_mb);
             scale.on_disk.sizes_mb.sort_unstable();

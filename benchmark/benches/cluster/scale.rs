@@ -12,6 +12,8 @@ pub(crate) struct Scale {
     pub(crate) callers: Vec<usize>,
     /// Numbers of callers with their own connections.
     pub(crate) connections: Vec<usize>,
+    /// Number of connections that send single commands over HTTP. A server with default settings takes twice as many.
+    pub(crate) http_callers: usize,
     /// Number of connections that send batches over HTTP.
     pub(crate) batch_callers: usize,
     /// Number of callers for the peak rate. With more callers, the latency grows, but the rate hardly changes.
@@ -66,6 +68,23 @@ pub(crate) struct Scale {
     pub(crate) on_disk: DiskScale,
     pub(crate) archive: ArchiveScale,
     pub(crate) log_server: LogServerScale,
+    pub(crate) keys: KeysScale,
+}
+
+/// The sizes of the parts `keys` and `endurance`.
+#[derive(Clone, Debug)]
+pub(crate) struct KeysScale {
+    /// Number of shards. With a multiple of three, each node leads equally many, so it does not matter which one gets the requests.
+    pub(crate) shards: u32,
+    /// Number of writes before the first reading of the memory. They fill the cache of the log.
+    pub(crate) warm_up_writes: u64,
+    /// Number of writes between the two readings.
+    pub(crate) measured_writes: u64,
+    /// Time between the last write and a reading. A node counts the memory of its keys twice a second.
+    pub(crate) rest: Duration,
+    pub(crate) endurance_writes: u64,
+    /// The memory for keys during those writes. `None` is the default of the nodes.
+    pub(crate) memory_mib: Option<u32>,
 }
 
 /// The sizes of the part `log-server`.
@@ -122,6 +141,7 @@ impl Scale {
             long_rounds: 5,
             callers: vec![1, 64, 1_024],
             connections: vec![256],
+            http_callers: 128,
             batch_callers: 32,
             peak_callers: 1_024,
             library_callers: vec![1, 64, 1_024],
@@ -163,6 +183,14 @@ impl Scale {
                 retained_mb: [100, 1_000],
                 rest: Duration::from_millis(500),
             },
+            keys: KeysScale {
+                shards: 6,
+                warm_up_writes: 500_000,
+                measured_writes: 2_000_000,
+                rest: Duration::from_millis(1_500),
+                endurance_writes: 30_000_000,
+                memory_mib: None,
+            },
             on_disk: DiskScale {
                 sizes_mb: vec![100, 1_000],
                 tail_rows: 5_000,
@@ -181,6 +209,7 @@ impl Scale {
             long_rounds: 1,
             callers: vec![1, 64],
             connections: vec![8],
+            http_callers: 4,
             batch_callers: 2,
             peak_callers: 8,
             library_callers: vec![8],
@@ -221,6 +250,14 @@ impl Scale {
                 nats_records: 2_500,
                 retained_mb: [1, 2],
                 rest: Duration::from_millis(20),
+            },
+            keys: KeysScale {
+                shards: 2,
+                warm_up_writes: 20,
+                measured_writes: 100,
+                rest: Duration::from_millis(20),
+                endurance_writes: 100,
+                memory_mib: Some(1),
             },
             on_disk: DiskScale {
                 sizes_mb: vec![1],

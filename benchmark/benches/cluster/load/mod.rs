@@ -2,8 +2,10 @@
 
 mod caller;
 mod closed_loop;
+mod fixed_count;
 mod open_loop;
 
 pub(crate) use caller::{Mix, Value};
 pub(crate) use closed_loop::{ClosedLoop, Measurement, closed};
+pub(crate) use fixed_count::call_in_all;
 pub(crate) use open_loop::{OpenLoop, paced, paced_during};

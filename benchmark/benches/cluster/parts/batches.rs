@@ -20,7 +20,8 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     let servers = async |has_keys: bool| {
         let own = dir.join(has_keys.to_string());
         let servers = Servers::start(&own, NAME, |program| Command::new(program), &[]).await?;
-        Outcome::Ok(RunningSystem::new(Batches { servers, has_keys }, dir))
+        let batches = Batches { servers: servers.with_keys(has_keys), keeps_replies: !has_keys };
+        Outcome::Ok(RunningSystem::new(batches, dir))
     };
     let rust = dir.join("rust");
     let (rust, plain, keyed) =

@@ -1,16 +1,19 @@
 //! The parts of the benchmark.
 
 mod goals;
+mod pairs;
 
 pub(crate) mod archive;
 pub(crate) mod batches;
 pub(crate) mod connections;
+pub(crate) mod defaults;
 pub(crate) mod distance;
 pub(crate) mod failover;
 pub(crate) mod failures;
 pub(crate) mod fixed_rate;
 pub(crate) mod groups;
 pub(crate) mod instructions;
+pub(crate) mod keys;
 pub(crate) mod ledger;
 pub(crate) mod libraries;
 pub(crate) mod loads;

@@ -20,8 +20,8 @@ static REQUESTS: AtomicU64 = AtomicU64::new(0);
 
 pub(crate) struct Batches {
     pub(crate) servers: Servers,
-    /// Whether each request has an `Idempotency-Key`.
-    pub(crate) has_keys: bool,
+    /// Whether the key of a request, if it has one, keeps the replies of all its items.
+    pub(crate) keeps_replies: bool,
 }
 
 impl System for Batches {
@@ -36,14 +36,15 @@ impl System for Batches {
     }
 
     async fn connect(&self, place: Target) -> Outcome<BatchClient> {
-        Ok(BatchClient { http: self.servers.connect(place).await?, has_keys: self.has_keys })
+        let path = if self.keeps_replies { "/batch" } else { "/batch?keep-replies=false" };
+        Ok(BatchClient { http: self.servers.connect(place).await?, path })
     }
 }
 
 #[derive(Clone)]
 pub(crate) struct BatchClient {
     http: HttpClient,
-    has_keys: bool,
+    path: &'static str,
 }
 
 impl Client for BatchClient {
@@ -58,11 +59,7 @@ impl Client for BatchClient {
             BASE64_STANDARD.encode_string(value, &mut lines);
             lines.push_str("\"}\n");
         }
-        let head = match self.has_keys {
-            true => hyper::Request::post("/batch?keep-replies=false").header("idempotency-key", request),
-            false => hyper::Request::post("/batch"),
-        };
-        let body = self.http.send(head, lines).await?;
+        let body = self.http.post_write(self.path, lines).await?;
         if !body.starts_with(b"{\"failed\":0,") {
             return Err(format!("a batch has failed: {}", body.escape_ascii()).into());
         }

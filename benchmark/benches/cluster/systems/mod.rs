@@ -5,6 +5,7 @@ mod groups;
 mod kcat;
 mod relay;
 pub(crate) mod batches;
+pub(crate) mod counted;
 pub(crate) mod ledger;
 pub(crate) mod loads;
 pub(crate) mod log_server;

@@ -8,16 +8,20 @@ use std::{env, fs};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
+use hyper::StatusCode;
 use hyper::client::conn::http1::{self, SendRequest};
+use hyper::http::request::Builder;
 use hyper_util::rt::TokioIo;
 use lovebird::serve::{Server, axum};
+use lovebird::settings::Audit;
 use lovebird::status::Role;
 use lovebird::topics::Retention;
-use lovebird::{Context, OnDisk, StateMachine};
+use lovebird::{Context, OnDisk, OnceKey, StateMachine};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 
+use super::counted::{COUNTED, Counted};
 use super::groups::WAIT_MAX;
 use super::ledger::Accounts;
 use super::topic::Note;
@@ -29,6 +33,9 @@ const VARIABLE: &str = "BENCHMARK_SERVICE";
 /// The name of the service [`Texts`], of its cluster, and of its groups.
 pub(crate) const NAME: &str = "texts";
 
+/// Stands for the service [`Texts`] on nodes whose audit is off.
+pub(crate) const UNAUDITED: &str = "unaudited";
+
 /// The names of the two ledgers.
 pub(super) const SQL: &str = "sql";
 pub(super) const ACCOUNTS: &str = "accounts";
@@ -38,6 +45,8 @@ pub(super) const NOTES: &str = "notes";
 
 /// The name of the example `log-server`.
 pub(super) const LOG_SERVER: &str = "log-server";
+
+pub(crate) const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -97,6 +106,8 @@ pub(crate) fn run_if_asked() -> Option<ExitCode> {
             .topic::<Note>(NOTES, 1, Retention::forever())
             .main(),
         LOG_SERVER => log_server::server::main(),
+        COUNTED => Server::new(Counted::default).name(COUNTED).groups(COUNTED, 0).main(),
+        UNAUDITED => Server::new(Texts::default).name(NAME).node(|builder| builder.audit(Audit::Off)).main(),
         _ => Server::new(Texts::default).name(NAME).main(),
     })
 }
@@ -106,6 +117,8 @@ pub(crate) struct Servers {
     nodes: Vec<Process>,
     pub(crate) grpc_addresses: [String; 3],
     http_addresses: [String; 3],
+    /// Whether each write of a client has a fresh idempotency key.
+    pub(super) has_keys: bool,
 }
 
 impl Servers {
@@ -148,10 +161,15 @@ impl Servers {
             command.arg("--data").arg(dir.join(id.to_string())).args(flags(id - 1));
             nodes.push(Process::start(&format!("server {id}"), command, &dir.join(format!("{id}.log")))?);
         }
-        let mut servers = Servers { nodes, grpc_addresses, http_addresses };
+        let mut servers = Servers { nodes, grpc_addresses, http_addresses, has_keys: false };
         let found = servers.await_leader().await;
         servers.nodes.iter_mut().try_for_each(Process::check)?;
         found.map(|_| servers)
+    }
+
+    /// Says whether each write of a client has a fresh idempotency key. By default, none has.
+    pub(crate) fn with_keys(self, has_keys: bool) -> Servers {
+        Servers { has_keys, ..self }
     }
 
     /// Opens a connection.
@@ -161,7 +179,23 @@ impl Servers {
         socket.set_nodelay(true)?;
         let (sender, connection) = http1::handshake(TokioIo::new(socket)).await?;
         tokio::spawn(connection);
-        Ok(HttpClient(Arc::new(Mutex::new(sender))))
+        Ok(HttpClient { sender: Arc::new(Mutex::new(sender)), has_keys: self.has_keys })
+    }
+
+    /// The value of a gauge on the node at this position. Waits until the node has set it for the first time.
+    pub(crate) async fn gauge(&self, place: usize, name: &str) -> Outcome<f64> {
+        let http = self.http(Target::Node(place)).await?;
+        let begun = Instant::now();
+        while begun.elapsed() < WAIT_MAX {
+            let body = http.send(hyper::Request::get("/metrics"), String::new()).await?;
+            let text = String::from_utf8_lossy(&body);
+            let line = text.lines().find(|line| line.split(['{', ' ']).next() == Some(name));
+            if let Some((_, value)) = line.and_then(|line| line.rsplit_once(' ')) {
+                return Ok(value.parse()?);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Err(format!("a server lacks the metric {name}").into())
     }
 
     /// The processes of the leader and of one follower.
@@ -206,31 +240,52 @@ impl System for Servers {
 
 /// One connection of HTTP/1.1. It carries one request at a time, so each caller needs its own.
 #[derive(Clone)]
-pub(crate) struct HttpClient(Arc<Mutex<SendRequest<String>>>);
+pub(crate) struct HttpClient {
+    sender: Arc<Mutex<SendRequest<String>>>,
+    has_keys: bool,
+}
 
 impl HttpClient {
     pub(super) async fn post(&self, path: &'static str, json: String) -> Outcome<Bytes> {
         self.send(hyper::Request::post(path), json).await
     }
 
-    pub(super) async fn send(&self, head: hyper::http::request::Builder, body: String) -> Outcome<Bytes> {
-        let request = head.header("host", "127.0.0.1").body(body)?;
-        let path = request.uri().clone();
-        let mut sender = self.0.lock().await;
-        sender.ready().await?;
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = axum::body::to_bytes(axum::body::Body::new(body), usize::MAX).await?;
-        if !head.status.is_success() {
-            return Err(format!("{path} answers {}: {}", head.status, body.escape_ascii()).into());
+    /// Posts a write, with a fresh key if this client has keys.
+    pub(super) async fn post_write(&self, path: &'static str, json: String) -> Outcome<Bytes> {
+        let head = hyper::Request::post(path);
+        self.send(if self.has_keys { with_fresh_key(head) } else { head }, json).await
+    }
+
+    /// Returns the body of the answer. Fails unless its status is a success.
+    pub(super) async fn send(&self, head: Builder, body: String) -> Outcome<Bytes> {
+        let path = head.uri_ref().cloned().unwrap_or_default();
+        let (status, body) = self.exchange(head, body).await?;
+        if !status.is_success() {
+            return Err(format!("{path} answers {status}: {}", body.escape_ascii()).into());
         }
         Ok(body)
     }
+
+    /// Returns the status and the body of the answer.
+    pub(crate) async fn exchange(&self, head: Builder, body: String) -> Outcome<(StatusCode, Bytes)> {
+        let request = head.header("host", "127.0.0.1").body(body)?;
+        let mut sender = self.sender.lock().await;
+        sender.ready().await?;
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        let body = axum::body::to_bytes(axum::body::Body::new(body), usize::MAX).await?;
+        Ok((head.status, body))
+    }
+}
+
+/// Gives a request a new UUIDv7 as its key. That takes no system call and no lock, so it hardly slows the load.
+pub(super) fn with_fresh_key(head: Builder) -> Builder {
+    head.header(IDEMPOTENCY_KEY, OnceKey::fresh().as_str())
 }
 
 impl Client for HttpClient {
     async fn write(&self, key: u32, value: Bytes) -> Outcome<()> {
         let command = PutText { key: key.try_into()?, text: BASE64_STANDARD.encode(value) };
-        self.post("/commands", serde_json::to_string(&command)?).await.map(drop)
+        self.post_write("/commands", serde_json::to_string(&command)?).await.map(drop)
     }
 
     /// All reads are linearizable.

@@ -15,7 +15,7 @@ use crate::process::free_ports;
 use crate::system::{Outcome, System, Target, until};
 use crate::systems::groups::{WAIT_MAX, led};
 use crate::systems::kcat;
-use crate::systems::server::{HttpClient, LOG_SERVER, Servers};
+use crate::systems::server::{HttpClient, LOG_SERVER, Servers, with_fresh_key};
 
 /// Number of records in a request.
 pub(crate) const BATCH: u64 = 1_000;
@@ -54,7 +54,7 @@ impl LogServer {
     }
 
     /// Appends records at the shard's leader. Returns the number of acknowledged records per second. The requests are prepared before the
-    /// clock starts. With `has_keys`, each has an `Idempotency-Key`.
+    /// clock starts. With `has_keys`, each has a fresh `Idempotency-Key`.
     pub(crate) async fn append(&mut self, records: u64, has_keys: bool) -> Outcome<f64> {
         let end = self.acknowledged + records;
         let requests: Vec<_> = (self.acknowledged..end)
@@ -67,7 +67,7 @@ impl LogServer {
         let send_all = async |http: &HttpClient| {
             while let Some((first, lines)) = next() {
                 let head = Request::post(&path);
-                let head = if has_keys { head.header("idempotency-key", first) } else { head };
+                let head = if has_keys { with_fresh_key(head) } else { head };
                 let answer: serde_json::Value = serde_json::from_slice(&http.send(head, lines).await?)?;
                 if answer["records"] != BATCH.min(end - first) {
                     return Err(format!("the log server has not taken a whole request: {answer}").into());
