@@ -204,6 +204,10 @@ impl<S: Service> Client<S> {
             | Delivery::UnknownForGood(Refusal { code: Code::KeyReused, .. }) => {
                 return Err(ProposeError::KeyReused);
             }
+            Delivery::Outcome(Outcome::NotCommitted(Refusal { code: Code::KeyTooOld, .. }))
+            | Delivery::UnknownForGood(Refusal { code: Code::KeyTooOld, .. }) => {
+                return Err(ProposeError::KeyTooOld);
+            }
             // Even if this attempt certainly failed, this caller or another caller may have proposed the same key earlier. So the outcome
             // is unknown.
             Delivery::Outcome(

@@ -134,7 +134,7 @@ impl<S: Service> Client<S> {
     }
 
     /// Proposes this group's commands of a batch. Each comes with its place in the whole request, and the places must rise.
-    /// Returns their outcomes, which are those of [`Client::propose_once`].
+    /// Returns their outcomes, which are those of [`Client::propose_once`]. But a key that may have left early gets [`ProposeError::Expired`].
     #[doc(hidden)]
     pub async fn propose_in_batch(&self, key: &BatchKey, commands: Vec<(u16, S::Proposal)>) -> Outcomes<S> {
         let with_notes = match key.key.encode(self.core.shared.options.key_expiry, self.timeout) {
@@ -195,6 +195,11 @@ impl<S: Service> Client<S> {
                     Outcome::Expired if matches!(way, Way::Notes(..)) => {
                         needs_session = true;
                         (unknown("the key could not be stored in time"), true)
+                    }
+                    // For an item, `KeyTooOld` would say that an earlier attempt has passed it.
+                    Outcome::NotCommitted(Refusal { code: Code::KeyTooOld, reason, .. }) => {
+                        outcomes[command.slot] = Some(Err(ProposeError::Expired { reason }));
+                        return false;
                     }
                     Outcome::NotCommitted(refusal) => match refusal.code {
                         // An earlier copy of the message may still arrive.

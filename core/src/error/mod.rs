@@ -66,7 +66,7 @@ pub enum ProposeError {
         has_key: bool,
     },
     /// The session has expired, or the deadline of a timed key has passed. The command may have been applied before the session expired. The command cannot be applied later.
-    #[error("the session has expired: {reason}")]
+    #[error("the session or the key has expired: {reason}")]
     Expired {
         /// Explains what is known about the command, and what to do next.
         reason: String,

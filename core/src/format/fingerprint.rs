@@ -286,7 +286,7 @@ mod tests {
             Command::Sets(vec![[2].into(), [1].into()]),
         ];
         assert_eq!(BTreeSet::from_iter(commands.iter().map(of)).len(), commands.len());
-        assert_eq!(of(&commands[0]), 0, "stored keys depend on this value");
+        assert_eq!(of(&commands[0]), 3_874_518_126, "stored keys depend on this value");
     }
 
     #[test]

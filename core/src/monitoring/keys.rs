@@ -39,6 +39,24 @@ const BUDGETS: [Budget; 2] = [
     },
 ];
 
+/// Warns of the count of keys, which `is_limited` before version 9 of the library's rules.
+pub(crate) fn warn_of_count(usage: &KeyUsage, is_limited: bool, telemetry: &Telemetry) {
+    let share = if is_limited { usage.keys as f64 / usage.budgets.keys as f64 } else { 0.0 };
+    let warning = "idempotency keys have used most of their budget, and new keys are refused when it is full: finish the upgrade, or raise \
+                   it with `lovebird keys --max-keys`";
+    warn(telemetry, "keys", share, warning);
+}
+
+fn warn(telemetry: &Telemetry, subject: &str, share: f64, warning: &str) {
+    if share >= WARNING_BEGINS {
+        telemetry.raise_alarm(subject, warning.to_owned(), WARNING_LASTS);
+    } else if share >= WARNING_ENDS {
+        telemetry.prolong_alarm(subject, WARNING_LASTS);
+    } else {
+        telemetry.end_alarm(subject);
+    }
+}
+
 /// One sample of the groups of a name.
 #[derive(Debug, Default)]
 pub(crate) struct KeyGauges {
@@ -58,13 +76,8 @@ impl KeyGauges {
         for (budget, highest) in BUDGETS.iter().zip(&mut self.shares) {
             let share = (budget.share)(usage);
             *highest = highest.max(share);
-            let Some(warning) = budget.warning else { continue };
-            if share >= WARNING_BEGINS {
-                telemetry.raise_alarm(budget.label, warning.to_owned(), WARNING_LASTS);
-            } else if share >= WARNING_ENDS {
-                telemetry.prolong_alarm(budget.label, WARNING_LASTS);
-            } else {
-                telemetry.end_alarm(budget.label);
+            if let Some(warning) = budget.warning {
+                warn(telemetry, budget.label, share, warning);
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::TryLockError;
 
 use super::{Replica, lock};
-use crate::monitoring::keys::KeyGauges;
+use crate::monitoring::keys::{KeyGauges, warn_of_count};
 use crate::session::KeyUsage;
 
 /// The memory of a replica's keys.
@@ -45,7 +45,10 @@ impl Replica {
         let sample =
             self.applying.sessions.try_lock().map(|table| (table.usage(), table.keys().now().window()));
         match sample {
-            Ok((usage, window)) => gauges.add(&usage, window, self.telemetry()),
+            Ok((usage, window)) => {
+                gauges.add(&usage, window, self.telemetry());
+                warn_of_count(&usage, !self.version_entry().versions.allow_notes(), self.telemetry());
+            }
             Err(TryLockError::WouldBlock) => gauges.miss(),
             // The replica has stopped.
             Err(TryLockError::Poisoned(_)) => {}

@@ -74,7 +74,9 @@ async fn add_view(site: Site, call: Call) -> Reply {
         return Err(Failure::invalid("the time of a view may be at most an hour ahead"));
     }
     let views = groups::<Views>(&site, &call, "views").await?;
-    Ok(Json(json!({ "index": views.propose_as(&key, view).await?.index })))
+    // A view without a time gets another one in each attempt.
+    let request = format!("{} {}", view.posting, view.member);
+    Ok(Json(json!({ "index": views.propose_as_for_request(&key, request.as_bytes(), view).await?.index })))
 }
 
 /// A new cluster may still be creating its groups.

@@ -136,16 +136,15 @@ async fn propose<G: Service>(
     let mut failure = None;
     let mut may_have_effect = false;
     for (shard, outcomes) in shards.into_iter().zip(join_all(proposing).await) {
-        let last = outcomes.len() - 1;
-        for (place, outcome) in outcomes.into_iter().enumerate() {
+        for outcome in outcomes {
             may_have_effect |=
                 !matches!(outcome, Err(ProposeError::NotCommitted { .. } | ProposeError::KeyReused));
             match outcome.map(|committed| Some(committed.index)) {
                 Ok(index) | Err(ProposeError::ReplyGone { index }) => {
                     imported.last_indexes[shard as usize] = index
                 }
-                // An earlier attempt has passed this item. A shard remembers only its last item of a part, so that one must be known.
-                Err(ProposeError::KeyTooOld) if place < last => {}
+                // An earlier attempt has passed this item. A shard remembers only its last item of a part.
+                Err(ProposeError::KeyTooOld) => {}
                 Err(error) => _ = failure.get_or_insert_with(|| Failure::from(error).in_group(Some(shard))),
             }
         }

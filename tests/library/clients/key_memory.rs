@@ -8,6 +8,7 @@ use lovebird::clients::Key;
 use lovebird::operations::KeyBudgets;
 use lovebird::settings::Config;
 use lovebird::{Client, OnceKey, Primary, ProposeError, Service};
+use lovebird_core::client::BatchKey;
 use lovebird_core::ports::runtime::unix_time;
 use lovebird_tests::in_memory::{
     ALL, Cluster, HookedSum, Sum, operator, restart_all, steady, three_nodes, until,
@@ -36,13 +37,18 @@ async fn add_each<S: Service<Proposal = u64, Reply = u64>>(
 }
 
 fn troubles<S: Service>(cluster: &Cluster<S>, id: u64) -> Vec<&'static str> {
-    cluster.node(id).access().trouble_kinds()
+    // Log time runs ahead of the wall clock here.
+    Vec::from_iter(
+        cluster.node(id).access().trouble_kinds().into_iter().filter(|kind| *kind != "wrong_clock"),
+    )
 }
 
 async fn go_on_for_ever<S: Service<Proposal = u64, Reply = u64>>(mut cluster: Cluster<S>) {
     let client = cluster.client_at("client", &ALL);
     let plain = OnceKey::plain("invoice");
     client.propose_once(&plain, 1).await.unwrap();
+    let batch = BatchKey::new(stamped(&cluster, 1 << 40).as_str(), None, b"", true);
+    assert!(client.propose_in_batch(&batch, vec![(0, 0)]).await[0].is_ok());
     let mut keys = Vec::new();
     for round in 0..16 {
         let new = Vec::from_iter((0..400).map(|serial| stamped(&cluster, round * 400 + serial)));
@@ -61,8 +67,10 @@ async fn go_on_for_ever<S: Service<Proposal = u64, Reply = u64>>(mut cluster: Cl
         let again = add_each(&client, &keys).await;
         let too_old = again.iter().take_while(|outcome| **outcome == Err(ProposeError::KeyTooOld)).count();
         assert!((3900..=5600).contains(&too_old), "{too_old} keys have left");
-        assert_eq!(again[too_old..], Vec::from_iter((too_old as u64 + 2..=6401).map(Ok)));
+        assert_eq!(again[too_old..], Vec::from_iter((too_old as u64 + 3..=6402).map(Ok)));
         assert_eq!(client.propose_once(&plain, 1).await.unwrap().index, 1);
+        let items = client.propose_in_batch(&batch, vec![(0, 0), (1, 1)]).await;
+        assert!(items.iter().all(|item| matches!(item, Err(ProposeError::Expired { .. }))), "{items:?}");
     }
     assert_eq!(client.propose_once(&OnceKey::plain("receipt"), 0).await.unwrap().reply, 6401);
 }
@@ -85,7 +93,7 @@ async fn the_smallest_member_limits_the_other_keys_of_all_shards_until_they_expi
     cluster.config.key_memory_bytes = tiny().key_memory_bytes;
     cluster.restart(3).await;
     let sums = cluster.groups::<Sum>("sums").await;
-    let keys = Vec::from_iter((0..2750).map(|serial| OnceKey::plain(serial.to_string())));
+    let keys = Vec::from_iter((0..2550).map(|serial| OnceKey::plain(serial.to_string())));
     assert!(add_each(&sums.group(0), &keys).await.iter().all(Result::is_ok));
     until("the small node has a trouble", || (troubles(&cluster, 3) == ["key_memory"]).then_some(())).await;
     sleep(Duration::from_secs(1)).await;

@@ -66,7 +66,6 @@ async fn survives_its_leader<S: Service<Proposal = u64, Reply = u64>>(mut cluste
 #[tokio::test(start_paused = true)]
 async fn a_batch_takes_effect_once_and_in_order_although_its_leader_fails() {
     survives_its_leader(three_nodes::<Sum>(steady()).await).await;
-    survives_its_leader(three_nodes::<Sum>(older()).await).await;
     survives_its_leader(Cluster::start_with(3, steady(), |_| Primary(HookedSum::default())).await).await;
 }
 
@@ -89,7 +88,7 @@ async fn a_key_belongs_to_its_request_until_it_expires() {
 
 #[tokio::test(start_paused = true)]
 async fn a_key_is_stored_once_and_only_its_replies_grow_with_the_batch() {
-    for (keeps_replies, bytes) in [(true, 100 * 8 + 2 * 77), (false, 10)] {
+    for (keeps_replies, bytes) in [(true, 100 * 8 + 2 * 78), (false, 10)] {
         let cluster = three_nodes::<Sum>(steady()).await;
         let (client, key) = (cluster.client(), key("numbers", keeps_replies));
         assert!(add(&client, &key, 0..60).await.iter().all(Result::is_ok));

@@ -30,7 +30,7 @@ async fn cluster(size: u64) -> Cluster<Sum> {
 
 /// Writes five commands, and lets both followers acknowledge each. A follower that lags would get the commit index with the entries.
 async fn write_five_in_step(cluster: &Cluster<Sum>) {
-    let client = cluster.client_at("writer", &[1]);
+    let client = cluster.node(1).client();
     for index in 1..=5 {
         client.propose(1).await.unwrap();
         until("both followers hold the command", || {

@@ -283,7 +283,8 @@ async fn send(cluster: &Cluster<List>, id: u64, records: &[(Number, u8)]) -> Out
 async fn a_message_with_new_repeated_and_early_commands_gets_one_outcome_for_each() {
     let mut cluster = three_nodes::<List>(steady()).await;
     let leader = cluster.leader().await;
-    cluster.client_at("client", &ALL).propose(0).await.unwrap();
+    let client = cluster.client_at("client", &ALL);
+    client.propose(0).await.unwrap();
     // The client's session has used sequence number 1.
     let session = cluster.records(leader)[0].number.session;
     let own = |sequence, window| Number { session, sequence, window };

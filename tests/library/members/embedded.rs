@@ -151,7 +151,7 @@ async fn a_rate_of_keys_sets_their_expiry_and_the_budgets_of_all_groups() {
 
 #[tokio::test]
 async fn a_rate_of_keys_states_its_memory_and_an_absurd_one_is_refused() {
-    assert_eq!(KeyBudgets::for_rate(100, DAY).key_memory_bytes(), 1_296_000_000);
+    assert_eq!(KeyBudgets::for_rate(100, DAY).key_memory_bytes(), 622_080_000);
     assert_eq!(KeyBudgets::for_rate(1, DAY), KeyBudgets::default());
     let folder = tempdir().unwrap();
     for (rate, expiry) in [(u64::MAX, DAY), (u64::MAX, Duration::MAX), (1, Duration::ZERO)] {

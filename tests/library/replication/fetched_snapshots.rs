@@ -43,7 +43,7 @@ fn counting(on_follower: impl Fn(u64) + Send + Sync + 'static) -> (Arc<AtomicUsi
 
 async fn add<S: Service<Proposal = u64>>(cluster: &Cluster<S>, count: usize) {
     cluster.make_leader(1).await;
-    let outcomes = cluster.client_at("client", &[1]).propose_all(&vec![1; count]).await.unwrap();
+    let outcomes = cluster.node(1).client().propose_all(&vec![1; count]).await.unwrap();
     assert!(outcomes.iter().all(Result::is_ok));
 }
 

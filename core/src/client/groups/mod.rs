@@ -186,6 +186,23 @@ impl<S: Service> GroupClient<S> {
         client.propose_as(key, proposal).await
     }
 
+    /// Like [`Client::propose_as_for_request`], in the group of the command.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn propose_as_for_request(
+        &self,
+        key: &Key,
+        request: &[u8],
+        proposal: S::Proposal,
+    ) -> Result<Committed<S::Reply>, ProposeError>
+    where
+        S::Proposal: Keyed,
+    {
+        let client = self.group(group_of_command(&proposal, self.count())?);
+        client.propose_as_for_request(key, request, proposal).await
+    }
+
     /// Like [`Client::propose_once`], in the group of the command. Each group remembers its own keys.
     ///
     /// # Errors

@@ -84,6 +84,8 @@ pub enum Code {
     UnknownCall,
     /// The key of the command belongs to another request.
     KeyReused,
+    /// The group does not know the key of the command, but may have let it leave early.
+    KeyTooOld,
     /// The client has not sent the command, because the version that it needs is not in force.
     VersionNotInForce,
     /// The group's library version has no plain or timed keys.

@@ -28,12 +28,13 @@ const LACKS_CALL: &str = "the node or its transport lacks this call: upgrade the
 /// Inside its process, release 0.2.4 appends this, the name of a code, and `]` to a text. The text may travel in that form.
 const TAG: &str = " [refusal: ";
 
-const NAMES: [(Code, &str); 8] = [
+const NAMES: [(Code, &str); 9] = [
     (Code::SessionsFull, "sessions-full"),
     (Code::LimitReached, "limit-reached"),
     (Code::NoReplayFree, "no-replay-free"),
     (Code::UnknownCall, "unknown-call"),
     (Code::KeyReused, "key-reused"),
+    (Code::KeyTooOld, "key-too-old"),
     (Code::VersionNotInForce, "version-not-in-force"),
     (Code::JustSkipped, "just-skipped"),
     (Code::Slowed, "slowed"),

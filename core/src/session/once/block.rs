@@ -13,12 +13,15 @@
 //! | 24 each | the fields of each [`Row`], in their order |
 //! | | the replies |
 
-use bytes::{Buf, BufMut};
+use std::sync::LazyLock;
+
+use bytes::{Buf, BufMut, BytesMut};
 
 use super::aging::Moment;
 use crate::format::note::Item;
 use crate::format::once::{KeyId, Once};
-use crate::format::reply::{HEADER_BYTES, end_of_reply, header_of_reply};
+use crate::format::reply::{HEADER_BYTES, end_of_reply, header_of_reply, push_reply};
+use crate::format::skip::SKIPPED_REPLY;
 
 /// The ends of a block's keys lie within this many seconds.
 pub(super) const SPAN_SECONDS: u32 = 16;
@@ -32,6 +35,13 @@ const EMPTY_BYTES: usize = 192;
 
 /// Length of the fields before the rows.
 const FIELDS_BYTES: usize = 29;
+
+/// The reply to a skipped command.
+static SKIPPED: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let mut reply = BytesMut::new();
+    push_reply(&mut reply, Err(SKIPPED_REPLY));
+    reply.into()
+});
 
 /// Says by which time the keys of a block end, and whether they may leave early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,6 +70,10 @@ enum Content {
     Reply = 2,
     /// For each of the last items of a batch: its place in two bytes, and its reply with its header.
     Items = 3,
+    /// The command was skipped, and its reply is dropped. A retry must still not hear that it was applied.
+    Skipped = 4,
+    /// The same for the last item of a batch.
+    SkippedItem = 5,
 }
 
 /// One command, or items of one batch that follow each other in the log.
@@ -80,7 +94,7 @@ pub(super) struct Row {
 
 impl Row {
     pub(super) fn is_batch(&self) -> bool {
-        self.content == Content::Items
+        matches!(self.content, Content::Items | Content::SkippedItem)
     }
 }
 
@@ -184,6 +198,7 @@ impl Block {
         self.replies.extend_from_slice(reply);
         let row = &mut self.rows[position];
         row.reply_end = self.replies.len() as u32;
+        row.content = Content::Items;
         row.place = item.place;
         row.index = (index - self.first_index) as u16;
     }
@@ -199,12 +214,18 @@ impl Block {
     }
 
     pub(super) fn without_replies(&self) -> Block {
-        let dropped = |row: &Row| Row {
-            reply_end: 0,
-            content: if row.is_batch() { Content::Items } else { Content::Dropped },
-            ..*row
+        let dropped = |stored: Stored<'_>| {
+            let content = match stored.row().content {
+                Content::Items if stored.items().last().is_some_and(|item| item.2 == *SKIPPED) => {
+                    Content::SkippedItem
+                }
+                Content::Reply if stored.bytes() == *SKIPPED => Content::Skipped,
+                Content::Value | Content::Reply => Content::Dropped,
+                content => content,
+            };
+            Row { reply_end: 0, content, ..*stored.row() }
         };
-        Block { rows: self.rows.iter().map(dropped).collect(), replies: Vec::new(), ..*self }
+        Block { rows: self.all().map(dropped).collect(), replies: Vec::new(), ..*self }
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
@@ -240,8 +261,15 @@ impl Block {
                 place: fields.get_u16_le(),
                 index: fields.get_u16_le(),
                 end: fields.get_u8(),
-                content: *[Content::Dropped, Content::Value, Content::Reply, Content::Items]
-                    .get(usize::from(fields.get_u8()))?,
+                content: *[
+                    Content::Dropped,
+                    Content::Value,
+                    Content::Reply,
+                    Content::Items,
+                    Content::Skipped,
+                    Content::SkippedItem,
+                ]
+                .get(usize::from(fields.get_u8()))?,
             });
         }
         let is_valid =
@@ -286,12 +314,16 @@ impl<'a> Stored<'a> {
         match self.row().content {
             Content::Value => Some([&header_of_reply(bytes.len() as u32), bytes].concat()),
             Content::Reply => Some(bytes.to_vec()),
-            Content::Dropped | Content::Items => None,
+            Content::Skipped => Some(SKIPPED.clone()),
+            Content::Dropped | Content::Items | Content::SkippedItem => None,
         }
     }
 
     /// The place, the log index and the reply of each item of a batch that still has its reply.
     pub(super) fn items(self) -> Vec<(u16, u64, &'a [u8])> {
+        if self.row().content == Content::SkippedItem {
+            return vec![(self.row().place, self.index(), &SKIPPED[..])];
+        }
         let mut rest = if self.row().is_batch() { self.bytes() } else { &[] };
         let mut items = Vec::new();
         while let Ok(place) = rest.try_get_u16_le()

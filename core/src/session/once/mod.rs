@@ -388,9 +388,12 @@ impl OnceKeys {
         {
             let is_old = block.used.saturating_add(WINDOW_SECONDS_MIN) < now.seen_second
                 && block.stamps.1.saturating_add(WINDOW_SECONDS_MIN) < now.log_second;
-            if is_old && bytes > 0 && block.first_index <= limit {
+            // Blocks with different ends overlap in the log. Those that reach into a chosen one lose their first keys.
+            if is_old && (bytes > 0 || block.first_index <= through) && block.first_index <= limit {
+                if bytes > 0 {
+                    through = through.max(block.last_index());
+                }
                 bytes = bytes.saturating_sub((block.bytes() + block.len() * INDEX_ENTRY_BYTES) as u64);
-                through = through.max(block.last_index());
                 stamps = (stamps.0.min(block.stamps.0), stamps.1.max(block.stamps.1));
                 until = until.max(block.last_end());
             } else {

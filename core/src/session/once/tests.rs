@@ -11,6 +11,7 @@ use crate::format::codec::{Bincode, Codec};
 use crate::format::note::{Item, KeyNote, Note};
 use crate::format::record::Number;
 use crate::format::reply::push_reply;
+use crate::format::skip::SKIPPED_REPLY;
 use crate::format::versions::{BOUNDS_VERSION, KEYS_VERSION, SURVIVAL_VERSION, Versions};
 use crate::session::{KeyBudgets, Opened, Opening, Order, SessionTable, WhenFull};
 
@@ -272,6 +273,36 @@ fn a_key_belongs_to_one_request_and_keeps_that_without_its_reply() {
     assert_eq!(kept(item(0, true, stamped(2, 60, 0))), Kept::OtherRequest);
     let other_text = KeyNote { more_hash: note.more_hash ^ 2, ..note };
     assert_eq!(kept((number, Some(Note::Key(other_text)))), Kept::Nothing);
+}
+
+#[test]
+fn a_skipped_command_says_so_without_its_reply() {
+    let mut table = SessionTable::default();
+    let skipped = reply(Err(SKIPPED_REPLY));
+    assert!(table.keep_once(&key(stamped(1, 60, 0)), 1, &skipped));
+    let items = [0, 1].map(|place| key(item(place, true, stamped(2, 60, 0))));
+    assert!(table.keep_once(&items[0], 2, &skipped) && table.keep_once(&items[1], 3, &skipped));
+    table.tidy_keys(u64::MAX);
+    let table = restored(&table, BOUNDS_VERSION, 0);
+    assert_eq!(table.keys().reply_bytes(), 0);
+    assert_eq!(table.keys().kept(&key(stamped(1, 60, 0))), Kept::Reply(1, skipped.clone()));
+    let Kept::Batch(batch) = table.keys().kept(&items[0]) else { panic!("the batch is forgotten") };
+    assert_eq!([batch.item(0), batch.item(1)], [Kept::Index(0), Kept::Reply(3, skipped)]);
+}
+
+#[test]
+fn keys_with_different_expiries_all_leave_in_small_steps() {
+    let mut table = SessionTable::default();
+    for index in 1..=5000 {
+        let second = START + index / 10;
+        table.advance(second * SECOND);
+        assert!(table.keep_once(&key(stamped(index, 9000 + index % 2 * 1005, second)), index, &[]));
+    }
+    let later = (START + 1000) * SECOND;
+    while table.keys().can_shrink(&table.sessions().aging.at(later)) {
+        evict(&mut table, later, 1);
+    }
+    assert_eq!(table.keys().count(), 0);
 }
 
 #[test]

@@ -32,6 +32,8 @@ const BUDGET_FULL: &str =
 const MEMORY_FULL: &str = "the memory for idempotency keys is full: try again later. Keys that carry their time, such as a UUIDv7, \
                            need it only for two minutes";
 
+const TOO_OLD: &str = "the key is too old: its request may have taken effect before, and does not now";
+
 const NO_TIME: &str = "the group has forgotten some keys early, and this client is too old to show that its key is not among them: \
                        upgrade it";
 
@@ -129,12 +131,8 @@ impl LeaderState {
         // The group does not know the key. But an earlier attempt may still have run, under a key that has left, or in a session.
         if now.may_have_evicted(key) {
             crate::sometimes!("a key is refused because it may have left early");
-            // A client of release 0.2.4 would take the usual answer for the news that its command has run.
-            return refuse(if key.note.more_hash == 0 {
-                final_refusal(NO_TIME)
-            } else {
-                Outcome::ReplyGone { index: 0 }
-            });
+            let reason = if key.note.more_hash == 0 { NO_TIME } else { TOO_OLD };
+            return refuse(Outcome::NotCommitted(Refusal::permanent(reason).with_code(Code::KeyTooOld)));
         }
         if key.item.is_some_and(|item| self.sessions.may_hold_batch(item.name_prefix)) {
             crate::sometimes!("the retry of a batch is sent to the session of its first attempt");
