@@ -132,8 +132,16 @@ fn refusals_in_spite_of_room_are_found() {
 #[test]
 fn cluster_recovers_from_a_reshape_and_from_the_incident_after_it() {
     let folder = tempfile::tempdir().unwrap();
-    let plan = save(folder.path(), &["OneByOne", "Keys", "Timers"], &["reshape", "lost disk"]);
-    let parts = ["finished reshapes", "lost disk", "\"recoveries\": 2", "a second process gave the same"];
+    let features = ["OneByOne", "Keys", "SmallKeyMemory", "Timers"];
+    let plan = save(folder.path(), &features, &["reshape", "lost disk"]);
+    let parts = [
+        "finished reshapes",
+        "lost disk",
+        "repeated batches",
+        "fresh keys in a small memory",
+        "\"recoveries\": 2",
+        "a second process gave the same",
+    ];
     assert_prints(&["replay", "--plan", &plan], 0, &parts);
 }
 

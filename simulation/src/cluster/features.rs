@@ -71,9 +71,14 @@ pub(super) fn apply(config: &mut Config, env: &Environment, state: &NodeState, r
         config.delays_snapshots = Some(true);
         config.waits_for_members = Some(true);
     }
+    if has(Feature::SmallKeyMemory) {
+        // A diary's key takes about 150 bytes, with its reply and its part of a block.
+        config.key_memory_bytes = Some(*of_cluster.one_of(&[3, 4, 6]) << 10);
+    }
     if has(Feature::OlderLibrary) && env.has_diaries && *lock(&state.build) == Build::Older {
-        // Each of these versions lacks another feature: links, keys, skips or drains. A job's operators delete groups, which needs version 5.
-        let version = *Rng::new(env.seed, 55).one_of(&[2, 2, 3, 5, 6]);
+        // Each of these versions lacks another feature: links, keys, skips, drains or notes. A job's operators delete groups, which
+        // needs version 5.
+        let version = *Rng::new(env.seed, 55).one_of(&[2, 2, 3, 5, 6, 8, 8]);
         config.library_version = if has(Feature::Jobs) { version.max(5) } else { version };
     }
     if has(Feature::AutoJoin) {

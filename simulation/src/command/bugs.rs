@@ -65,7 +65,7 @@ const WITH_FEEDS: &[Bug] = &[
     Bug::ShareOneWindow,
 ];
 
-/// Bugs that show only with a state on disk, in a repair, in a restore or at a failed record. Each comes with
+/// Bugs that show only with a state on disk, in a repair, in a restore, at a failed record or with keys. Each comes with
 /// the preset that searches for it.
 const IN_PRESETS: &[(Bug, &str)] = &[
     (Bug::PositionOutsideTransaction, "world-stores"),
@@ -78,6 +78,9 @@ const IN_PRESETS: &[(Bug, &str)] = &[
     (Bug::ForgetFailedCheckpoint, "world-sqlite"),
     (Bug::CloseWithoutRecord, "world-sqlite"),
     (Bug::RecordOnlyCopiedFrames, "world-sqlite"),
+    (Bug::AgeByJumps, "world-keys"),
+    (Bug::EvictBeyondRange, "world-keys"),
+    (Bug::SnapshotWithoutEviction, "world-keys"),
     (Bug::CutInOneRound, "world-archives"),
     (Bug::NewSeedForRestoredRecords, "world-archives"),
     (Bug::ForgetLease, "world-failover"),

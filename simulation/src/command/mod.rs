@@ -70,6 +70,8 @@ enum Command {
     Redb(presets::Options),
     /// Send commands that fail on one, two or all nodes, while nodes crash. This tests the library with a service of its own.
     Poison(presets::Options),
+    /// Retry commands and batches under their keys, with little memory and wrong clocks. This tests the library with a service of its own.
+    Keys(presets::Options),
     /// Kill leaders and reset their connections, beside lease reads. This tests the library with a service of its own.
     Failover(presets::Options),
     /// Run a topic, a table and a job through faults, while operators switch its versions. This tests the library with a job of its own.
@@ -116,6 +118,7 @@ pub fn main(scenarios: &[Scenario]) -> ExitCode {
         Command::Disasters(options) => presets::run("world-disasters", options),
         Command::Slow(options) => presets::run("world-slow", options),
         Command::Poison(options) => presets::run("world-poison", options),
+        Command::Keys(options) => presets::run("world-keys", options),
         Command::Failover(options) => presets::run("world-failover", options),
         Command::Stores(options) => presets::run("world-stores", options),
         #[cfg(feature = "stores")]

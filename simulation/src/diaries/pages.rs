@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::service::{faults, nanos};
 use crate::workload::mix;
 
-/// The shortest log time for which an idempotency key is kept. After it, a client's repeated command may rightly add a second row.
+/// The shortest log time for which an idempotency key is kept. A diary knows no true time, so the clients' checks judge a later repeat.
 const KEY_LIFETIME: Duration = Duration::from_hours(1);
 
 /// Why a row was written. No two rows of a cluster have the same cause.

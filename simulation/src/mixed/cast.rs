@@ -111,8 +111,11 @@ pub(crate) enum Errand {
     Keyed,
     /// An ordinary command takes its place if the workload cannot meet the need.
     Needed(Need),
-    /// The poisoned command with this number. All attempts have one idempotency key, if the run has keys.
-    Poison(u64),
+    /// The poisoned command with this number. With `has_key`, all attempts have one idempotency key.
+    Poison {
+        number: u64,
+        has_key: bool,
+    },
     /// A command for [`Need::Undoable`] that gets the poison with this number. A repeat has the bytes of the visitor's last such command.
     Failing {
         number: u64,

@@ -41,8 +41,10 @@ pub(crate) enum Feature {
     /// The diaries run in the primary-backup model.
     Primary,
     Timers,
-    /// Some commands have idempotency keys.
+    /// Some commands and batches have idempotency keys.
     Keys,
+    /// The memory for these keys is full within seconds.
+    SmallKeyMemory,
     /// A link leads from the shards back to them.
     Link,
     /// An exactly-once feed delivers the diaries to a sink that fails.

@@ -1,6 +1,7 @@
 //! One client. It sends the workload's commands and queries, and records what it is told.
 
 use std::fmt::Display;
+use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,16 +10,18 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use lovebird::check::Rng;
 use lovebird::check::engine::{Exchange, Types};
-use lovebird_core::client::{Client, ClientOptions, Committed, OnceKey};
+use lovebird_core::client::{Client, ClientOptions, Committed};
 use lovebird_core::error::{Cause, ProposeError};
 use lovebird_core::format::identity::{GroupId, NodeId};
 use lovebird_core::planted::{self, Bug};
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::Read;
+use lovebird_core::sometimes;
 
 use super::clients::{Clients, Drawn, choose_family};
 use super::handles::{Handle, Handles};
-use super::recording::{Fate, RecordedGroup, Sent};
+use super::keys::{Key, lacks_memory};
+use super::recording::{Fate, RecordedGroup, Recording, Sent};
 use super::untyped::{Encoded, Proposed, Untyped};
 use crate::check::Invariant;
 use crate::lock;
@@ -37,9 +40,25 @@ pub(super) struct Caller {
 
 /// How a proposal is sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum Way<'a> {
     Planned(OpKind),
-    WithKey,
+    WithKey(&'a Key),
+}
+
+/// What the commands of one attempt share.
+#[derive(Clone, Copy)]
+struct Call<'a> {
+    recording: &'a Recording,
+    group: &'a RecordedGroup,
+    handle: &'a Arc<Handle>,
+    way: Way<'a>,
+}
+
+/// A proposal on its way, with its numbers in the trace and among those that its group was sent.
+struct Begun<'a> {
+    drawn: &'a Drawn,
+    operation: u64,
+    number: usize,
 }
 
 impl Clients {
@@ -92,19 +111,20 @@ impl Caller {
     }
 
     pub(super) async fn send(&self, drawn: &Drawn, kind: OpKind) -> Option<ProposeError> {
-        self.attempt(drawn, Way::Planned(kind)).await
+        self.attempt(slice::from_ref(drawn), Way::Planned(kind)).await
     }
 
-    /// Makes one attempt, with the proposal's id as its idempotency key.
-    pub(super) async fn send_with_key(&self, drawn: &Drawn) -> Option<ProposeError> {
-        self.attempt(drawn, Way::WithKey).await
+    /// Makes one attempt under a key. Only the key of a batch takes several commands.
+    pub(super) async fn send_with_key(&self, key: &Key, commands: &[Drawn]) -> Option<ProposeError> {
+        self.attempt(commands, Way::WithKey(key)).await
     }
 
-    /// Repeats a proposal with its key until it has a final result. One that needs a later version may wait for ever.
-    pub(super) async fn insist_with_key(&self, drawn: &Drawn) -> Option<ProposeError> {
+    /// Repeats a request with its key until it has a final result. One that needs a later version, or more memory, may wait for ever.
+    pub(super) async fn insist_with_key(&self, key: &Key, commands: &[Drawn]) -> Option<ProposeError> {
+        let is_in_force = commands.iter().all(|drawn| drawn.unstated_version == 1);
         loop {
-            match self.send_with_key(drawn).await {
-                Some(error) if error.is_retryable() && drawn.unstated_version == 1 => {
+            match self.send_with_key(key, commands).await {
+                Some(error) if error.is_retryable() && is_in_force && !lacks_memory(&error) => {
                     runtime::sleep(INTERVAL).await
                 }
                 result => return result,
@@ -112,24 +132,48 @@ impl Caller {
         }
     }
 
-    async fn attempt(&self, drawn: &Drawn, way: Way) -> Option<ProposeError> {
-        let Drawn { id, ref bytes, unstated_version, is_previous, .. } = *drawn;
-        let Clients { lives, .. } = &*self.all;
-        let (checker, address, recording) = (&lives.checker, self.handles.address, lives.present());
-        let Some(group) = recording.with_id(drawn.group) else { return Some(not_begun()) };
-        let Some(handle) = self.handles.get(&self.all, &recording, drawn.group).await else {
+    /// Sends commands to their one group. Returns the last error.
+    async fn attempt(&self, commands: &[Drawn], way: Way<'_>) -> Option<ProposeError> {
+        let recording = self.all.lives.present();
+        let Some(group) = recording.with_id(commands[0].group) else { return Some(not_begun()) };
+        let Some(handle) = self.handles.get(&self.all, &recording, commands[0].group).await else {
             return Some(not_begun());
         };
+        let call = Call { recording: &recording, group, handle: &handle, way };
+        let begun = Vec::from_iter(commands.iter().map(|drawn| self.begin(call, drawn)));
 
-        // Record the proposal before it leaves.
-        let types = group.family.types;
-        let shown = format!("{}: {}", group.label(), Types::show(types.proposal, bytes));
-        let operation = checker.begin_operation(address, "propose", || shown);
+        let client = handle.client.with_timeout(self.timeout);
+        let proposed = |drawn: &Drawn| Proposed {
+            bytes: Encoded(drawn.bytes.to_vec()),
+            unstated_version: drawn.unstated_version,
+        };
+        let outcomes = match way {
+            Way::Planned(kind) => vec![submit(&client, kind, proposed(&commands[0])).await],
+            Way::WithKey(key) => key
+                .propose(&client, commands.iter().map(proposed).collect())
+                .await
+                .into_iter()
+                .map(Some)
+                .collect(),
+        };
+        let mut error = None;
+        for (begun, outcome) in begun.into_iter().zip(outcomes) {
+            error = self.end(call, begun, outcome).or(error);
+        }
+        error
+    }
+
+    /// Records a proposal before it leaves.
+    fn begin<'a>(&self, Call { group, handle, way, .. }: Call<'_>, drawn: &'a Drawn) -> Begun<'a> {
+        let Drawn { id, ref bytes, is_previous, .. } = *drawn;
+        let lives = &self.all.lives;
+        let shown = format!("{}: {}", group.label(), Types::show(group.family.types.proposal, bytes));
+        let operation = lives.checker.begin_operation(self.handles.address, "propose", || shown);
         lives.causes.on_proposal(group, bytes);
         let number = group.history().sent.len();
         let is_repeat = drawn.was_sent.swap(true, Ordering::Relaxed);
         let seen_before = if is_repeat { 0 } else { group.history().seen };
-        let has_key = way == Way::WithKey;
+        let has_key = matches!(way, Way::WithKey(_));
         let session = (!has_key && way != Way::Planned(OpKind::NoSession)).then_some(handle.session);
         let (proposal, fate) = (bytes.clone(), Fate::Unknown);
         group.history().sent.push(Sent {
@@ -142,14 +186,25 @@ impl Caller {
             is_previous,
             fate,
         });
+        Begun { drawn, operation, number }
+    }
 
-        let proposed = Proposed { bytes: Encoded(bytes.to_vec()), unstated_version };
-        let outcome = submit(&handle.client.with_timeout(self.timeout), way, id, proposed).await;
+    /// Checks and records the outcome of a proposal. `None` stands for a caller that has stopped waiting.
+    fn end(
+        &self,
+        call: Call<'_>,
+        Begun { drawn, operation, number }: Begun<'_>,
+        outcome: Option<Result<Committed<Encoded>, ProposeError>>,
+    ) -> Option<ProposeError> {
+        let Call { recording, group, handle, .. } = call;
+        let Drawn { id, ref bytes, .. } = *drawn;
+        let checker = &self.all.lives.checker;
+        let address = self.handles.address;
+        let types = group.family.types;
         if let Some(result) = &outcome {
             checker.on_outcome(drawn.group, address, result.as_ref().err());
-            if let Some(error) = result.as_ref().err().filter(|error| !self.is_expected(group, drawn, error))
-            {
-                self.on_final_error(&handle, &group.label(), error);
+            if let Some(error) = result.as_ref().err().filter(|error| !self.is_expected(call, drawn, error)) {
+                self.on_final_error(handle, &group.label(), error);
             }
         }
 
@@ -193,7 +248,17 @@ impl Caller {
         }
     }
 
-    fn is_expected(&self, group: &RecordedGroup, drawn: &Drawn, error: &ProposeError) -> bool {
+    fn is_expected(&self, Call { group, way, .. }: Call<'_>, drawn: &Drawn, error: &ProposeError) -> bool {
+        let may_have_jumped = self.all.cluster.world().clocks.last_wrong().is_some();
+        if let Way::WithKey(key) = way {
+            sometimes!(*error == ProposeError::KeyReused, "a caller hears that its key has been used");
+            sometimes!(*error == ProposeError::KeyTooOld, "a caller hears that its key is too old");
+            // Before version 9, the key of a batch is the name of a session. Once that has expired, it refuses its old numbers.
+            let is_expired_batch = key.is_of_batch() && may_have_jumped && *error == ProposeError::KeyTooOld;
+            if is_expired_batch || self.all.lives.requests.allow(key, drawn, error, &group.history()) {
+                return true;
+            }
+        }
         // The planted bug hides a command's version from the simulator, too.
         let needs_version = drawn.unstated_version > 1 || planted::is(Bug::SendBeforeVersion);
         let says = |words| error.to_string().contains(words);
@@ -203,8 +268,8 @@ impl Caller {
             ProposeError::NotCommitted { cause: Cause::Skipped, .. } => {
                 group.history().has_skipped(&drawn.bytes)
             }
-            // Sessions expire by log time.
-            ProposeError::Expired { .. } => self.all.cluster.world().clocks.last_wrong().is_some(),
+            // Before version 9, sessions expire by log time.
+            ProposeError::Expired { .. } => may_have_jumped,
             _ => (needs_version && says("version")) || (self.all.has_builds && says("no hold may be set")),
         }
     }
@@ -292,19 +357,15 @@ impl Caller {
 /// Returns `None` if the caller stops waiting.
 async fn submit(
     handle: &Client<Untyped>,
-    way: Way,
-    id: u64,
+    kind: OpKind,
     proposal: Proposed,
 ) -> Option<Result<Committed<Encoded>, ProposeError>> {
-    let Way::Planned(kind) = way else {
-        return Some(handle.propose_once(&OnceKey::plain(id.to_string()), proposal).await);
-    };
     match kind {
         OpKind::NoSession => Some(handle.without_session().propose(proposal).await),
         OpKind::Cancel { after_ms } => {
             runtime::timeout(Duration::from_millis(after_ms), handle.propose(proposal)).await.ok()
         }
-        // These retry within a session. An idempotency key would expire when days pass, and its command could rightly take effect twice.
+        // These retry within a session. A user's commands may be equal, so the checks of keys could not tell them apart.
         OpKind::Retry | OpKind::Keyed => Some(insist(handle, proposal).await),
         _ => Some(handle.propose(proposal).await),
     }

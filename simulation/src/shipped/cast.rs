@@ -1,6 +1,7 @@
 //! How a workload takes part in incidents, and which of them can apply to it.
 
 use std::cell::{Cell, OnceCell};
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use lovebird_feeds::FIRST;
 use super::caller::{Caller, not_begun};
 use super::clients::{Clients, Drawn};
 use super::doomed::can_fail;
+use super::keys::Key;
 use super::lives::Lives;
 use super::programs::Programs;
 use super::recording::Record;
@@ -184,11 +186,14 @@ impl Guest {
         match errand {
             Errand::Any => caller.send(&self.draw(group, None)?, OpKind::Propose).await,
             Errand::Needed(need) => caller.send(&self.draw(group, Some(need))?, OpKind::Propose).await,
-            Errand::Keyed => caller.insist_with_key(&self.draw(group, None)?).await,
-            Errand::Poison(number) => {
+            Errand::Keyed => {
+                let drawn = self.draw(group, None)?;
+                caller.insist_with_key(&Key::of(&drawn), &[drawn]).await
+            }
+            Errand::Poison { number, has_key } => {
                 let drawn = self.poison.get_or_init(|| self.draw_poison(group, number)).as_ref()?;
-                match caller.all.has_keys {
-                    true => caller.send_with_key(drawn).await,
+                match has_key {
+                    true => caller.send_with_key(&Key::of(drawn), slice::from_ref(drawn)).await,
                     false => caller.send(drawn, OpKind::Propose).await,
                 }
             }

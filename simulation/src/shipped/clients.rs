@@ -13,7 +13,7 @@ use super::programs::newest_version;
 use super::recording::Recording;
 use crate::cluster::Cluster;
 use crate::lock;
-use crate::plan::{Feature, Plan};
+use crate::plan::Plan;
 
 /// A caller that wants a certain group draws so many commands to find one for it.
 const DRAWS_MAX: u32 = 64;
@@ -24,7 +24,6 @@ pub(super) struct Clients {
     /// The families whose old clients take part, with the newest version of the previous release.
     old_senders: Vec<(Family, u32)>,
     pub(super) keeps_leases: bool,
-    pub(super) has_keys: bool,
     pub(super) has_builds: bool,
     /// Such clients find the nodes themselves, keep their connections through forks, and must get no final error otherwise.
     pub(super) has_diaries: bool,
@@ -52,7 +51,6 @@ impl Clients {
             cluster,
             keeps_leases: plan.keeps_leases(),
             has_builds: plan.has_builds(),
-            has_keys: plan.has(Feature::Keys),
             has_diaries: plan.has_diaries(),
             is_stopped: AtomicBool::new(false),
         })

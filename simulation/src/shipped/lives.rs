@@ -25,6 +25,7 @@ use lovebird_core::service::detached::Place;
 
 use super::causes::Causes;
 use super::doomed::Doomed;
+use super::keys::Requests;
 use super::programs::lanes;
 use super::recording::{Fate, History, Parent, Record, RecordedGroup, Recording, Sent};
 use crate::check::Checker;
@@ -49,6 +50,7 @@ pub(super) struct Lives {
     /// The feeds whose stop is already in `story`.
     stopped_feeds: Mutex<BTreeSet<String>>,
     pub(super) doomed: Doomed,
+    pub(super) requests: Requests,
     /// The records that a changed build has yet to apply. Each has the node, its run, the group's position and the log index.
     pub(super) changed_records: Mutex<BTreeSet<(u64, u64, usize, u64)>>,
     ids: AtomicU64,
@@ -79,6 +81,7 @@ impl Lives {
             causes: Causes::new(plan.has_all_incidents()),
             may_keep_seed: plan.has_builds(),
             doomed: Doomed::default(),
+            requests: Requests::new(plan),
             changed_records: Mutex::default(),
             ids: AtomicU64::new(0),
             story: Mutex::default(),

@@ -13,6 +13,7 @@
 //! | `cast`, `doomed`, `skips` | let the workload take part in all incidents, and follow the commands that fail |
 //! | `clients`, `caller`, `handles`, `untyped` | draw the workload's commands and queries, send them, and record the results |
 //! | `roaming`, `subscribers` | the clients that draw their operations while they run |
+//! | `keys` | draws the requests under idempotency keys, and checks that each takes effect once |
 //! | `leader_tasks` | run the workload's tasks on the leaders |
 //! | `lost_links` | resets a link after a rescue, as an operator does |
 //! | `calendar` | lets hours and days pass |
@@ -28,6 +29,7 @@ mod clients;
 mod doomed;
 mod flood;
 mod handles;
+mod keys;
 mod leader_tasks;
 mod lives;
 mod lost_links;

@@ -132,7 +132,7 @@ pub(super) struct Sent {
     pub(super) proposal: Bytes,
     /// The number of its session.
     pub(super) session: Option<u64>,
-    /// Whether [`Sent::id`] is its idempotency key. Each attempt is recorded by itself.
+    /// Whether it has an idempotency key. Each attempt is recorded by itself.
     pub(super) has_key: bool,
     /// The only term in which it may enter the log.
     pub(super) fence: Option<u64>,

@@ -10,13 +10,18 @@ use lovebird_core::ports::runtime;
 use madsim::task::JoinHandle;
 
 use super::clients::Clients;
+use super::keys::Key;
 use super::subscribers::follow;
 use crate::check::Invariant;
+use crate::mixed::check::recovery::PROBE;
 use crate::mixed::scene::{Broken, INTERVAL, Scene, pause, until};
-use crate::plan::{OpKind, ReadKind, Rng};
+use crate::plan::{Feature, OpKind, ReadKind, Rng};
 
 /// Time limit for one answer.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The number of requests that [`retry_late`] sends.
+const LATE_RETRIES: u32 = 6;
 
 /// A writer for each client of the plan, and a reader and a follower for each subscriber.
 pub(super) struct Roamers {
@@ -66,19 +71,18 @@ async fn write(scene: &Scene, clients: Arc<Clients>, address: u64) -> Result<(),
     if groups.len() > 1 && scene.plan.seed.is_multiple_of(3) {
         groups.pop();
     }
-    let mut keyed = Vec::new();
     while !clients.is_stopped() {
         for _ in 0..rng.between(1, 4) {
             // Commands that are sent at once share an entry and a transaction.
             let group = *rng.one_of(&groups);
             let count = *rng.one_of(&[1, 1, 1, 2, 4]);
             let burst = Vec::from_iter((0..count).filter_map(|_| clients.draw_for(group, None, rng)));
-            if clients.has_keys && !burst.is_empty() && rng.coin_flip() {
-                join_all(burst.iter().map(|drawn| caller.insist_with_key(drawn))).await;
-                // The old command may have gone to a former cluster, before or after the fork.
-                keyed.extend(burst);
-                caller.insist_with_key(rng.one_of(&keyed)).await;
-                scene.checker.tally("repeated keys");
+            if scene.plan.has(Feature::Keys) && !burst.is_empty() && rng.coin_flip() {
+                let new = clients.lives.requests.add(burst, rng);
+                join_all(new.iter().map(|it| caller.insist_with_key(&it.key, &it.commands))).await;
+                let old = clients.lives.requests.any(rng).expect("a request has just been added");
+                caller.insist_with_key(&old.key, &old.commands).await;
+                scene.checker.tally(if old.key.is_of_batch() { "repeated batches" } else { "repeated keys" });
             } else {
                 join_all(burst.iter().map(|drawn| caller.send(drawn, OpKind::Propose))).await;
             }
@@ -89,12 +93,34 @@ async fn write(scene: &Scene, clients: Arc<Clients>, address: u64) -> Result<(),
         }
     }
     let group = *rng.one_of(&groups);
-    while let Some(drawn) = clients.draw_in_force(group, rng)
-        && caller.send(&drawn, OpKind::Propose).await.is_some()
-    {
+    // A small memory must make room for fresh keys. But no key can leave if it came before version 9, or far from its log time.
+    let needs_room = scene.plan.has(Feature::SmallKeyMemory)
+        && !scene.plan.has(Feature::OlderLibrary)
+        && scene.cluster.world().clocks.last_wrong().is_none();
+    while let Some(drawn) = clients.draw_in_force(group, rng) {
+        let error = match needs_room {
+            true => caller.send_with_key(&Key::fresh(), &[drawn]).await,
+            false => caller.send(&drawn, OpKind::Propose).await,
+        };
+        if error.is_none() {
+            break;
+        }
         runtime::sleep(INTERVAL).await;
     }
+    if needs_room {
+        scene.checker.tally("fresh keys in a small memory");
+    }
     Ok(())
+}
+
+/// A new client retries some requests of the writers. After a power loss or a restore, the nodes know their keys only from files.
+pub(super) async fn retry_late(clients: &Arc<Clients>) {
+    let rng = &mut Rng::new(clients.lives.checker.now_nanos(), 0);
+    let requests = Vec::from_iter((0..LATE_RETRIES).filter_map(|_| clients.lives.requests.any(rng)));
+    let caller = clients.connect(PROBE, None);
+    for request in requests {
+        caller.send_with_key(&request.key, &request.commands).await;
+    }
 }
 
 /// Sends each read to one random node, so that some reach a node that is catching up.

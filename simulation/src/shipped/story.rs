@@ -19,7 +19,7 @@ use super::clients::Clients;
 use super::lives::Lives;
 use super::probe::{Probe, timeout};
 use super::programs::{Programs, lanes};
-use super::roaming::Roamers;
+use super::roaming::{Roamers, retry_late};
 use super::roll_call::roll_call;
 use super::{Companion, lost_links};
 use crate::check::{Broken, Invariant};
@@ -198,6 +198,7 @@ impl Story<'_> {
     ) -> Result<(), Broken> {
         let Story { plan, cluster, lives, .. } = *self;
         let come_to_rest = async || {
+            retry_late(clients).await;
             roll_call(scene, clients).await?;
             Ok::<_, Broken>(probe.wait_until_idle(timeout(plan)).await?)
         };

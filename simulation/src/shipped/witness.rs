@@ -143,6 +143,9 @@ impl Watch<'_> {
             );
             self.report(Invariant::EqualStates, &text);
         }
+        if let Err(text) = self.witness.lives.requests.check(&history, &record) {
+            self.report(Invariant::Once, &text);
+        }
         history.append(record);
     }
 

@@ -71,7 +71,8 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     lock(&cast.poisons().active).insert(number, poison);
 
     let has_result = Cell::new(false);
-    let has_key = scene.plan.has(Feature::Keys);
+    // A small memory may refuse a key for good.
+    let has_key = scene.plan.has(Feature::Keys) && !scene.plan.has(Feature::SmallKeyMemory);
     let send = async {
         episode.send(has_key).await;
         has_result.set(true);
@@ -164,10 +165,10 @@ impl Episode<'_> {
     async fn send(&self, has_key: bool) {
         let visitor = self.scene.cast().visitor(VISITOR, None);
         loop {
-            match visitor.send(self.group, Errand::Poison(self.number)).await {
+            match visitor.send(self.group, Errand::Poison { number: self.number, has_key }).await {
                 Sent::Acknowledged => self.scene.checker.tally("poisoned commands that took effect"),
                 Sent::Skipped => self.record("skipped commands"),
-                // The key may expire if log time leaps.
+                // Before version 9, the key may expire if log time leaps.
                 Sent::Failed(_) if has_key && self.scene.cluster.world().clocks.last_wrong().is_none() => {
                     runtime::sleep(INTERVAL).await;
                     continue;

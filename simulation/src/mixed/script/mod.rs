@@ -34,8 +34,13 @@ const FEATURES: [(Feature, u64); 17] = [
 ];
 
 /// These are drawn from a stream of their own. So a seed keeps its other features and its faults when one is added here.
-const FURTHER_FEATURES: [(Feature, u64); 4] =
-    [(Feature::LeaderTask, 5), (Feature::LargeStates, 4), (Feature::SmallDisks, 5), (Feature::Stops, 8)];
+const FURTHER_FEATURES: [(Feature, u64); 5] = [
+    (Feature::LeaderTask, 5),
+    (Feature::LargeStates, 4),
+    (Feature::SmallDisks, 5),
+    (Feature::Stops, 8),
+    (Feature::SmallKeyMemory, 2),
+];
 
 /// The features that do not need the library's own workloads.
 const FOR_ANY_WORKLOAD: [Feature; 3] = [Feature::MixedTimeouts, Feature::Archiver, Feature::SecondArchiver];
@@ -63,6 +68,7 @@ pub(crate) fn draw(preset: &Preset, seed: u64) -> Plan {
     script.features.retain(|feature| match feature {
         Feature::Primary => !drawn.contains(&Feature::OnDisk),
         Feature::Parks => !drawn.contains(&Feature::Stops),
+        Feature::SmallKeyMemory => drawn.contains(&Feature::Keys),
         Feature::OlderLibrary => plan.has_builds(),
         Feature::Link | Feature::SmallLogs => plan.groups.is_some(),
         Feature::SmallDisks => !drawn.contains(&Feature::Jobs),
@@ -223,6 +229,7 @@ pub(crate) fn check(plan: &Plan) -> Result<(), String> {
                 "a build with the Cargo feature `stores`"
             }
             Feature::SmallDisks if !plan.has(Feature::SizedDisks) => "the feature SizedDisks",
+            Feature::SmallKeyMemory if !plan.has(Feature::Keys) => "the feature Keys",
             Feature::Link if plan.groups.is_none_or(|groups| groups.count == 0) => "shards",
             Feature::Sink | Feature::Jobs if plan.groups.is_none() => "the field `groups`",
             _ => continue,

@@ -60,6 +60,16 @@ pub(crate) const PRESETS: &[Preset] = &[
         incidents: &[faults::poison::KIND, Kind { weight: 1, ..faults::failing_caller::KIND }],
         ..WORLD
     },
+    Preset {
+        name: "world-keys",
+        features: &[Feature::Keys, Feature::SmallKeyMemory, Feature::FollowsClocks],
+        incidents: &[
+            Kind { weight: 8, ..faults::clock_jump::KIND },
+            faults::straggler::KIND,
+            faults::restore::KIND,
+        ],
+        ..WORLD
+    },
     Preset { name: "world-jobs", features: &[Feature::Jobs], ..WORLD },
     Preset {
         name: "world-archives",
