@@ -255,6 +255,8 @@ fn distrust_fetched_snapshots(audited: &Arc<Audited>) {
                 while audited.snapshots.renew().await.is_err() {
                     runtime::sleep(RENEWAL_PAUSE).await;
                 }
+                // A replay that began at the fetched snapshot would go on answering from it.
+                audited.history.forget_replays();
             };
             select(pin!(renew), pin!(audited.stop.wait())).await;
         });
