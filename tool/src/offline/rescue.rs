@@ -24,6 +24,8 @@ use crate::render;
 const STORES_NOTICE: &str = "\nOnly your program can read the stores. So first run `lovebird repair --data` on each directory, and start and stop \
                              its node: a rescue then avoids the damaged stores. Keep all directories until the rescued node serves.\n";
 
+const RETIREMENT_NOTICE: &str = "\nA rescue of a real cluster retires it: its other nodes stop for good when they meet the rescued one.\n";
+
 /// Surveys all directories, and shows which data would be lost. After a confirmation, restores the cluster: from the best directory
 /// if that has everything, and otherwise from all of them.
 pub(super) fn run(
@@ -192,8 +194,9 @@ impl Assessment<'_> {
         let lines: String = self.surveys.iter().enumerate().map(describe).collect();
         let stores =
             if self.surveys.len() > 1 && self.chosen.join("stores").exists() { STORES_NOTICE } else { "" };
+        let retirement = if self.has_quorum { "" } else { RETIREMENT_NOTICE };
         let mut answer = Answer {
-            text: format!("{lines}{stores}\nVerdict: {}.", self.verdict),
+            text: format!("{lines}{stores}{retirement}\nVerdict: {}.", self.verdict),
             json: json!({
                 "directories": self.surveys.iter().map(json_of).collect::<Vec<_>>(),
                 "verdict": self.verdict,
