@@ -321,9 +321,9 @@ fn entries_of_later_versions_are_refused_with_a_clear_error() {
 #[test]
 fn record_with_a_false_length_is_refused() {
     let mut batch = batch_of(&[(Number::NONE, b"abc")]).to_vec();
-    batch[16..20].copy_from_slice(&u32::MAX.to_le_bytes());
+    batch[16..20].copy_from_slice(&(u32::MAX >> 1).to_le_bytes());
     let found: Vec<_> = records(batch.into()).collect();
-    assert_eq!(found, [Err(RecordError::Short { record: 0, missing: u32::MAX as usize - 3 })]);
+    assert_eq!(found, [Err(RecordError::Short { record: 0, missing: (u32::MAX >> 1) as usize - 3 })]);
 }
 
 /// A later version may lower the limit. Its replicas must still read the log of this version.

@@ -22,6 +22,7 @@ use tokio::sync::oneshot;
 use super::files::{NEW, Paths, Snapshots, StoreFolder, Workspace, cannot};
 use super::plan::{Child, Plan};
 use super::unsynced::Unsynced;
+use crate::settings::Config;
 use crate::shards::GroupId;
 
 /// So many stores are built at the same time, at most. Each takes the room of its parent, and of a child.
@@ -60,9 +61,28 @@ pub(super) struct Conversion {
     pub(super) workspace: Arc<Workspace>,
     /// The time of the backup's cut, in nanoseconds since the Unix epoch.
     pub(super) cut_time: u64,
+    /// The memory for idempotency keys that each byte of the sessions in a new snapshot gets.
+    key_room: f64,
 }
 
 impl Conversion {
+    pub(super) fn new(
+        plan: Arc<Plan>,
+        old: Arc<Snapshots>,
+        workspace: Arc<Workspace>,
+        cut_time: u64,
+        config: &Config,
+    ) -> Conversion {
+        let copies = |group| plan.children.iter().filter(|child| child.parent == group).count().max(1) as u64;
+        // A file that does not open fails the conversion later.
+        let sizes = old
+            .paths
+            .keys()
+            .filter_map(|group| Some(old.open(*group).ok()?.meta().sessions_bytes * copies(*group)));
+        let key_room = reshape::key_memory(config.key_memory_bytes) as f64 / sizes.sum::<u64>().max(1) as f64;
+        Conversion { plan, old, workspace, cut_time, key_room }
+    }
+
     /// The old groups that lose their logs. Their snapshots must have all their records.
     pub(super) fn replaced(&self) -> BTreeSet<GroupId> {
         let parents = self.plan.children.iter().map(|child| child.parent);
@@ -169,9 +189,17 @@ impl Conversion {
         let (unpacked, own) = (unpacked.map_or_else(|| create("parent"), Ok)?, create("store")?);
         let folders = Folders { parent: unpacked.path(), has_parent, child: own.path() };
         let parent = self.old.open(child.parent)?;
+        let key_bytes = (parent.meta().sessions_bytes as f64 * self.key_room) as u64;
         let mut way = Way::InPlace;
         let written = self.write(folder, child.group, |store| {
-            way = reshape::write_child(&parent, (child.group, child.share), (child.make)(), folders, store)?;
+            way = reshape::write_child(
+                &parent,
+                (child.group, child.share),
+                key_bytes,
+                (child.make)(),
+                folders,
+                store,
+            )?;
             Ok(())
         });
         let path = written.map_err(|reason| format!("group {}: {reason}", child.label))?;

@@ -40,7 +40,7 @@ impl Run {
         }
         plan.changes.iter().for_each(|change| self.show(change));
         let conversion =
-            Conversion { plan: plan.clone(), old: sample, workspace: self.workspace.clone(), cut_time: 0 };
+            Conversion::new(plan.clone(), sample, self.workspace.clone(), 0, &self.settings.config);
         let need = Need::at_least(&plan, &conversion.old, &conversion.try_out().await?)?;
         self.workspace.clear()?;
         need.check(&*self.settings.disk, &self.settings.config.data_dir).map(|()| (plan, import))

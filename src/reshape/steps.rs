@@ -144,12 +144,13 @@ impl Run {
         let paths = backup.groups.iter().map(|group| (group.id, group.snapshot.clone())).collect();
         let files = Arc::new(Snapshots { disk: self.workspace.disk.clone(), paths });
         let cut_time = backup.time.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos() as u64;
-        let conversion = Conversion {
-            plan: make_plan(&self.wish, &files).await?,
-            old: files,
-            workspace: self.workspace.clone(),
+        let conversion = Conversion::new(
+            make_plan(&self.wish, &files).await?,
+            files,
+            self.workspace.clone(),
             cut_time,
-        };
+            &self.settings.config,
+        );
         let ends = backup.groups.iter().map(|group| (group.id, group.index)).collect();
         check_at_rest(plan, &conversion, &ends)?;
 
@@ -253,8 +254,7 @@ pub(super) fn rehearse(settings: Reshape, backup: PathBuf) -> BoxFuture<'static,
     let rehearsal = async move {
         let (began, files) = (Instant::now(), Arc::new(Snapshots::of_backup(&backup)?));
         let plan = make_plan(&settings.wish()?, &files).await?;
-        let conversion =
-            Conversion { plan: plan.clone(), old: files, workspace: settings.workspace()?, cut_time: 0 };
+        let conversion = Conversion::new(plan.clone(), files, settings.workspace()?, 0, &settings.config);
         let new: Vec<PathBuf> =
             conversion.run(None, &*settings.progress).await?.paths.into_values().collect();
         let duration = began.until(Instant::now());

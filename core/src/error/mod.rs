@@ -77,7 +77,9 @@ pub enum ProposeError {
     #[error("the key is too old: its command may have been applied before, and is not applied now")]
     KeyTooOld,
     /// Another command under this key has run, and this one has not. If both were meant as the same, do not propose it under a new key.
-    #[error("the key was used for another request, whose command has run. This one has had no effect")]
+    #[error(
+        "the key was used for another request, whose command has run or was skipped. This one has had no effect"
+    )]
     KeyReused,
     /// The command was applied once, but its reply is gone. The command is not applied again. There are three possible reasons:
     ///

@@ -93,8 +93,10 @@ impl Once {
     #[inline]
     pub(crate) fn of(number: Number, note: Option<Note>) -> Option<Once> {
         let Number { session, sequence, window } = number;
+        // A client binds the key of each batch, and gives all its bits. Otherwise the items of two batches could count as those of one.
+        let is_of_batch = |note: KeyNote| sequence >> 47 & 1 == 0 && note.more_hash != 0;
         let (session, note, item) = match note {
-            Some(Note::Item(note, item)) if Once::is_item(number) => {
+            Some(Note::Item(note, item)) if Once::is_item(number) && is_of_batch(note) => {
                 (MARK << 61 | session & HASH_MASK, note, Some(item))
             }
             _ if !Once::marks(number) => return None,

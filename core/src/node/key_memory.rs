@@ -10,16 +10,10 @@ use super::lifecycle::UntypedNode;
 use crate::instance::{Config, Instance, Servers};
 use crate::monitoring::metrics;
 use crate::monitoring::troubles::Trouble;
-use crate::peers::key_memory::{AFTER_SHRINKING, SHRINKS_FROM, TROUBLE_FROM};
+use crate::peers::key_memory::{AFTER_SHRINKING, SHRINKS_FROM, TROUBLE_FROM, limit_of};
 use crate::ports::runtime::{self, Instant, join_all};
 use crate::ports::transport::{Route, TransportResult, calls};
 use crate::service::panics::contain;
-
-/// By default, the keys get one part in this many of the memory that the process may use.
-const MEMORY_DIVISOR: u64 = 8;
-
-/// Stands for the memory of a process that cannot tell.
-const UNKNOWN_MEMORY_BYTES: u64 = 2 << 30;
 
 /// The time between two measurements.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -30,14 +24,16 @@ const EVICTION_PAUSE: Duration = Duration::from_millis(1500);
 /// The number of groups that evict keys at the same time.
 const EVICTIONS_AT_ONCE: usize = 32;
 
+/// Each measurement sweeps this many entries of the groups' indexes, which takes about two milliseconds.
+const TIDIED_ENTRIES: usize = 16_384;
+const TIDIED_ENTRIES_OF_GROUP_MIN: usize = 32;
+
 const ALARM: &str = "key memory";
 
 impl UntypedNode {
     pub(super) fn watch_key_memory(&self, config: &Config) {
-        let limit = config
-            .key_memory_bytes
-            .unwrap_or_else(|| runtime::memory_bytes().unwrap_or(UNKNOWN_MEMORY_BYTES) / MEMORY_DIVISOR);
-        self.life.tasks.add(runtime::spawn(keep_measuring(self.first.clone(), self.servers(), limit.max(1))));
+        let limit = limit_of(config.key_memory_bytes);
+        self.life.tasks.add(runtime::spawn(keep_measuring(self.first.clone(), self.servers(), limit)));
         self.life.tasks.add(runtime::spawn(keep_evicting(self.first.clone(), self.servers())));
     }
 }
@@ -70,8 +66,9 @@ async fn keep_measuring(first: Arc<Instance>, all: impl Fn() -> Vec<Arc<Servers>
 
 /// Frees what this node may free by itself, and returns the memory that is still in use.
 fn tidy(all: &[Arc<Servers>], limit: u64) -> u64 {
+    let entries = (TIDIED_ENTRIES / all.len().max(1)).max(TIDIED_ENTRIES_OF_GROUP_MIN);
     let tidy_each = |part: f64| {
-        let each = all.iter().map(|servers| servers.instance.replica.tidy_keys(part));
+        let each = all.iter().map(|servers| servers.instance.replica.tidy_keys(part, entries));
         each.fold((0, 0), |(bytes, replies), each| (bytes + each.bytes, replies + each.reply_bytes))
     };
     let (bytes, reply_bytes) = tidy_each(0.0);
@@ -92,8 +89,8 @@ fn show(first: &Instance, bytes: u64, limit: u64) {
     if used >= TROUBLE_FROM {
         let text = format!(
             "idempotency keys have used most of their {} MiB, and new keys are refused when these are full. Use keys that carry their \
-             time, such as a UUIDv7. Or let keys expire sooner (--key-expiry-ms), or give them more memory (--key-memory-mib, \
-             `NodeBuilder::key_memory`)",
+             time, such as a UUIDv7. Or give keys more memory (--key-memory-mib, `NodeBuilder::key_memory`). A shorter \
+             --key-expiry-ms helps only after the stored keys have expired",
             limit.div_ceil(1 << 20)
         );
         telemetry.raise(Trouble::KeyMemory, ALARM, text, Duration::MAX);

@@ -14,12 +14,23 @@ use std::sync::Mutex;
 use super::shortage::REPORT_LIFETIME;
 use crate::collections::SmallMap;
 use crate::format::identity::{Membership, NodeId};
-use crate::ports::runtime::{Instant, lock};
+use crate::ports::runtime::{self, Instant, lock};
 
 pub(crate) const AFTER_SHRINKING: f64 = 0.6;
 pub(crate) const SHRINKS_FROM: f64 = 0.7;
 pub(crate) const TROUBLE_FROM: f64 = 0.75;
 const FULL_FOR_LONG_STAYS: f64 = 0.9;
+
+/// By default, the keys get one part in this many of the memory that the process may use.
+const MEMORY_DIVISOR: u64 = 8;
+
+/// Stands for the memory of a process that cannot tell.
+const UNKNOWN_MEMORY_BYTES: u64 = 2 << 30;
+
+/// The memory for keys on this machine, unless the user has `chosen` it.
+pub fn limit_of(chosen: Option<u64>) -> u64 {
+    chosen.unwrap_or_else(|| runtime::memory_bytes().unwrap_or(UNKNOWN_MEMORY_BYTES) / MEMORY_DIVISOR).max(1)
+}
 
 /// The new keys that a leader may admit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

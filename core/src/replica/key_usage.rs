@@ -20,12 +20,12 @@ impl Replica {
     }
 
     /// Drops this part of the keys' replies, oldest first, and frees some memory of forgotten keys. Returns what is left.
-    pub(crate) fn tidy_keys(&self, part: f64) -> KeyBytes {
+    pub(crate) fn tidy_keys(&self, part: f64, entries: usize) -> KeyBytes {
         // The lock is poisoned if the replica has stopped.
         let Ok(mut table) = self.applying.sessions.lock() else { return KeyBytes::default() };
         let assured = table.sessions().budgets.assured_reply_bytes();
         let spare = table.keys().reply_bytes().saturating_sub(assured);
-        table.tidy_keys((spare as f64 * part) as u64);
+        table.tidy_keys((spare as f64 * part) as u64, entries);
         KeyBytes {
             bytes: table.keys().bytes(),
             reply_bytes: table.keys().reply_bytes().saturating_sub(assured),

@@ -7,7 +7,7 @@
 //! | part of a snapshot | in a child |
 //! |---|---|
 //! | the state | the parent's, without the keys of its siblings |
-//! | sessions, idempotency keys and their replies | all of the parent's, because a stored key does not say to which of the service's keys it belongs |
+//! | sessions, idempotency keys and their replies | all of the parent's, because a stored key does not say to which of the service's keys it belongs. If the copies would not fit the memory, the oldest keys that carry their time leave |
 //! | the cursors of incoming links | the parent's in one child, and none in its siblings. So their sum stays |
 //! | log index, log time and term | the parent's |
 //! | the service's version | the newest one, because no older build will run |
@@ -25,6 +25,8 @@ use crate::format::fence::Token;
 use crate::format::identity::GroupId;
 use crate::format::reply::{Reply, replies};
 use crate::format::versions::{DRAIN_VERSION, Versions};
+use crate::peers::key_memory::AFTER_SHRINKING;
+pub use crate::peers::key_memory::limit_of as key_memory;
 use crate::ports::snapshot_store::{
     SnapshotFile, SnapshotMeta, SnapshotStore, read_sessions, write_sessions,
 };
@@ -47,11 +49,12 @@ pub enum Share {
     Vacated,
 }
 
-/// Writes the snapshot of the child `group` into `store`. A state on disk is built in `folders`. The error is a
-/// sentence.
+/// Writes the snapshot of the child `group` into `store`. A state on disk is built in `folders`. The child's idempotency keys may take
+/// `key_bytes` of memory. The error is a sentence.
 pub fn write_child(
     parent: &dyn SnapshotFile,
     (group, share): (GroupId, Share),
+    key_bytes: u64,
     service: Erased,
     folders: Folders<'_>,
     store: &dyn SnapshotStore,
@@ -66,6 +69,7 @@ pub fn write_child(
         Share::All => {}
         Share::Keys(keys) => {
             end_positions(&mut meta);
+            fit_keys(&mut sessions, key_bytes, meta.numbering.time)?;
             if !keys.keeps_the_rest() {
                 *sessions.links_mut() = Links::default();
             }
@@ -99,6 +103,19 @@ pub fn write_child(
         Ok(_) => Err("the new state has other enum variants after it is read back".to_owned()),
         Err(error) => Err(format!("the service cannot read the new state: {error}")),
     }
+}
+
+/// Each child gets a copy of its parent's idempotency keys. So keys that fit before may now exhaust the memory of a node.
+fn fit_keys(sessions: &mut SessionTable, bytes: u64, time: u64) -> Result<(), String> {
+    sessions.evict_keys_to((bytes as f64 * AFTER_SHRINKING) as u64, time);
+    let times = sessions.keys().live_bytes().div_ceil(bytes.max(1));
+    if times <= 1 {
+        return Ok(());
+    }
+    Err(format!(
+        "each new shard needs a copy of its old shard's idempotency keys, and the copies need up to {times} times the memory for keys. \
+         Give the reshape and all nodes that much (--key-memory-mib, `Config::key_memory_bytes`), or wait until keys have expired"
+    ))
 }
 
 /// Makes the positions of the parent's subscribers fail, because they would miss the keys that have moved. A position

@@ -142,7 +142,7 @@ impl KeyBudgets {
 pub struct KeyUsage {
     /// The budgets in force.
     pub budgets: KeyBudgets,
-    /// The number of [keys](crate::client::OnceKey). It includes those that have expired in the last 16 seconds.
+    /// The number of [keys](crate::client::OnceKey). It includes those that have expired in the last minutes.
     pub keys: u64,
     /// The size of their replies.
     pub reply_bytes: u64,

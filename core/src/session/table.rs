@@ -22,9 +22,6 @@ use super::{
     Admission, COMMANDS_MAX, KeyBudgets, KeyUsage, Links, Number, Opened, Opening, Sessions, WhenFull,
 };
 
-/// [`SessionTable::tidy_keys`] looks at this many entries of the keys' index, which takes about a millisecond.
-const TIDIED_ENTRIES: usize = 8192;
-
 /// The stored result for a duplicate command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Kept {
@@ -135,9 +132,17 @@ impl SessionTable {
     }
 
     /// Drops at least `reply_bytes` of the keys' oldest replies, and frees some memory of forgotten keys.
-    pub(crate) fn tidy_keys(&mut self, reply_bytes: u64) {
+    pub(crate) fn tidy_keys(&mut self, reply_bytes: u64, entries: usize) {
         self.once.drop_replies(reply_bytes);
-        self.once.sweep(TIDIED_ENTRIES);
+        self.once.sweep(entries);
+    }
+
+    /// Lets the oldest keys leave at this log time, until the keys take at most `bytes`, or no further one may leave.
+    pub(crate) fn evict_keys_to(&mut self, bytes: u64, time: u64) {
+        let now = self.sessions.aging.at(time);
+        self.once.advance(now);
+        self.sessions.aging.evicted = self.once.eviction(&now, self.once.live_bytes().saturating_sub(bytes));
+        self.once.advance(self.sessions.aging.at(time));
     }
 
     pub(crate) fn usage(&self) -> KeyUsage {

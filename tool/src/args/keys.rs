@@ -4,8 +4,8 @@ use lovebird::operations::KeyBudgets;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Keys {
-    /// Let each Raft group take this many plain and timed keys even when the nodes' memory for keys is full. The budget
-    /// for their replies grows to at least 32 bytes per key.
+    /// Let each Raft group take this many plain and timed keys even when the nodes' memory for keys is full. It has
+    /// an effect only above 1048576. The budget for their replies grows to at least 32 bytes per key.
     #[arg(long, value_name = "COUNT")]
     max_keys: Option<u64>,
     /// Let each Raft group keep this many MiB of replies to plain and timed keys even when that memory is short.

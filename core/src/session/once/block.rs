@@ -24,7 +24,7 @@ use crate::format::reply::{HEADER_BYTES, end_of_reply, header_of_reply, push_rep
 use crate::format::skip::SKIPPED_REPLY;
 
 /// The ends of a block's keys lie within this many seconds.
-pub(super) const SPAN_SECONDS: u32 = 16;
+pub(super) const SPAN_SECONDS: u32 = 256;
 
 /// A block takes no further key once it has this many, or once its replies have this size. A search reads all its rows.
 const ROWS_MAX: usize = if cfg!(madsim) { 4 } else { 256 };
@@ -140,7 +140,12 @@ impl Block {
     }
 
     pub(super) fn last_end(&self) -> u32 {
-        self.first_end.saturating_add(SPAN_SECONDS - 1)
+        self.all().map(Stored::end).max().unwrap_or(self.first_end)
+    }
+
+    pub(super) fn has_ended(&self, now: &Moment) -> bool {
+        let second = self.class.second(now);
+        self.first_end < second && self.last_end() < second
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = Stored<'_>> {

@@ -35,6 +35,9 @@ const WINDOW_SECONDS_MIN: u32 = if cfg!(madsim) { 2 } else { 120 };
 const AHEAD_SECONDS_MAX: u32 = 60;
 const BEHIND_SECONDS_MAX: u32 = 3600;
 
+/// The keys that may leave early share a block only within a slot of this many seconds. A young one would keep the old ones from leaving.
+const SLOT_SECONDS: u32 = 16;
+
 /// The memory of one entry of the index, with its part of the free room in the tree.
 const INDEX_ENTRY_BYTES: usize = 9;
 
@@ -110,7 +113,7 @@ impl Moment {
 }
 
 impl OnceKeys {
-    /// Number of keys. It includes those that have ended in the last seconds.
+    /// Number of keys. It includes those that have ended in the last minutes.
     pub(crate) fn count(&self) -> u64 {
         self.count as u64
     }
@@ -118,6 +121,11 @@ impl OnceKeys {
     /// The memory of the keys and their replies.
     pub(crate) fn bytes(&self) -> u64 {
         (self.block_bytes + self.index.len() * INDEX_ENTRY_BYTES) as u64
+    }
+
+    /// The same after a restart, which leaves no outdated entry in the index.
+    pub(crate) fn live_bytes(&self) -> u64 {
+        (self.block_bytes + self.count * INDEX_ENTRY_BYTES) as u64
     }
 
     pub(crate) fn reply_bytes(&self) -> u64 {
@@ -241,9 +249,9 @@ impl OnceKeys {
         let first_end = end - end % SPAN_SECONDS;
         let used = self.now.seen_second;
         let last = self.by_end.get(&(class, first_end)).and_then(|ids| ids.last().copied());
-        // A young key would keep the old keys of its block from leaving.
         let fits = |block: &Block| {
-            block.takes(index) && (class != Class::Stamped || used <= block.used.saturating_add(SPAN_SECONDS))
+            block.takes(index)
+                && (class != Class::Stamped || used / SLOT_SECONDS == block.used / SLOT_SECONDS)
         };
         self.latest = match last.filter(|id| self.blocks.get(id).is_some_and(|block| fits(block))) {
             Some(id) => id,
@@ -305,8 +313,8 @@ impl OnceKeys {
     pub(super) fn advance(&mut self, now: Moment) {
         let before = std::mem::replace(&mut self.now, now);
         if now.log_second != before.log_second || now.seen_second != before.seen_second {
-            while let Some(ended) = self.first_ended(&now) {
-                self.by_end.remove(&ended).into_iter().flatten().for_each(|id| self.free(id));
+            while let Some((list, count)) = self.first_ended(&now) {
+                self.free_first(list, count);
             }
         }
         if now.evicted.through != before.evicted.through {
@@ -314,11 +322,21 @@ impl OnceKeys {
         }
     }
 
-    fn first_ended(&self, now: &Moment) -> Option<(Class, u32)> {
+    /// A list of `by_end`, and the number of its first blocks whose keys have all ended.
+    fn first_ended(&self, now: &Moment) -> Option<((Class, u32), usize)> {
         let firsts = Class::ALL.into_iter().filter_map(|class| self.by_end.iter_from(&(class, 0)).next());
+        let has_ended = |id: &&BlockId| self.blocks.get(id).is_some_and(|block| block.has_ended(now));
         firsts
-            .map(|(first, _)| *first)
-            .find(|(class, end)| end.saturating_add(SPAN_SECONDS - 1) < class.second(now))
+            .map(|(list, ids)| (*list, ids.iter().take_while(has_ended).count()))
+            .find(|(_, count)| *count > 0)
+    }
+
+    fn free_first(&mut self, list: (Class, u32), count: usize) {
+        let mut ids = self.by_end.remove(&list).unwrap_or_default();
+        ids.drain(..count).for_each(|id| self.free(id));
+        if !ids.is_empty() {
+            self.by_end.insert(list, ids);
+        }
     }
 
     fn free_evicted(&mut self) {
@@ -328,12 +346,8 @@ impl OnceKeys {
             |id: &BlockId| self.blocks.get(id).is_some_and(|it| it.last_index() <= self.now.evicted.through);
         // The blocks of one list are in the order of the log.
         let counts: Vec<_> = lists.map(|(end, ids)| (*end, ids.partition_point(has_left))).collect();
-        for (end, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
-            let mut ids = self.by_end.remove(&end).unwrap_or_default();
-            ids.drain(..count).for_each(|id| self.free(id));
-            if !ids.is_empty() {
-                self.by_end.insert(end, ids);
-            }
+        for (list, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
+            self.free_first(list, count);
         }
     }
 

@@ -134,7 +134,7 @@ fn no_command_runs_twice_within_its_expiry_whatever_leaves() {
             time += below(SECOND);
             match below(300) {
                 0..10 => evict(&mut table, time, below(20_000)),
-                10 => table.tidy_keys(below(2000)),
+                10 => table.tidy_keys(below(2000), 8192),
                 11 => table = restored(&table, BOUNDS_VERSION, time),
                 12 if seed % 2 == 0 => {
                     let jump = below(5000) * SECOND;
@@ -237,6 +237,51 @@ fn a_stream_of_keys_with_their_time_levels_off_at_less_than_48_bytes_each() {
 }
 
 #[test]
+fn a_reshape_lets_only_the_oldest_keys_leave_and_their_retries_are_refused() {
+    let mut table = SessionTable::default();
+    let key_of = |index| key(stamped(index, 86_400, START + index / 10));
+    for index in 1..=10_000 {
+        table.advance((START + index / 10) * SECOND);
+        assert!(table.keep_once(&key_of(index), index, &[]));
+    }
+    let time = (START + 1000) * SECOND;
+    for (bytes, counts) in [(1 << 20, 10_000..10_001), (100_000, 2500..3000), (0, 1200..1400)] {
+        table.evict_keys_to(bytes, time);
+        table = restored(&table, BOUNDS_VERSION, time);
+        let now = table.keys().now();
+        assert!(counts.contains(&table.keys().count()), "{} keys are left", table.keys().count());
+        for key in (1..=10_000).map(key_of) {
+            assert!(table.keys().known(&key, &now) == Known::Whole || now.may_have_evicted(&key));
+        }
+    }
+}
+
+#[test]
+fn a_quiet_shard_shares_its_blocks_and_a_short_expiry_frees_them_at_once() {
+    let fill = |expiry, seconds: &dyn Fn(u64) -> u64| {
+        let mut table = SessionTable::default();
+        for index in 1..=10_000 {
+            table.advance((START + seconds(index)) * SECOND);
+            assert!(table.keep_once(&key(stamped(index, expiry, 0)), index, &reply(Ok(&[7; 8]))));
+        }
+        (table.keys().count(), table.keys().bytes())
+    };
+    let (count, bytes) = fill(86_400, &|index| 5 * index);
+    assert!(count == 10_000 && bytes <= 48 * count, "{count} keys take {bytes} bytes");
+    let (count, _) = fill(5, &|index| index / 100);
+    assert!(count < 900, "{count} keys are left");
+}
+
+#[test]
+fn an_item_with_a_key_that_no_client_makes_has_no_key() {
+    let (number, Some(Note::Key(note))) = stamped(1, 60, 0) else { panic!("the key has a note") };
+    for (number, note) in [(bare(1, 60).0, note), (number, KeyNote { more_hash: 0, ..note })] {
+        let (number, note) = item(0, true, (number, Some(Note::Key(note))));
+        assert_eq!(Once::of(number, note), None);
+    }
+}
+
+#[test]
 fn without_its_replies_a_batch_of_any_size_takes_the_same_memory() {
     let bytes_of = |items: u16, keeps_replies| {
         let mut table = SessionTable::default();
@@ -261,7 +306,7 @@ fn a_key_belongs_to_one_request_and_keeps_that_without_its_reply() {
     for name in 1..=3 {
         assert!(table.keep_once(&key(stamped(name, 60, 0)), name, &large));
     }
-    table.tidy_keys((1 << 20) + 1);
+    table.tidy_keys((1 << 20) + 1, 0);
     let table = restored(&table, BOUNDS_VERSION, 0);
     let kept = |(number, note)| table.kept(number, note);
     assert_eq!(kept(stamped(2, 60, 0)), Kept::Index(2));
@@ -282,7 +327,7 @@ fn a_skipped_command_says_so_without_its_reply() {
     assert!(table.keep_once(&key(stamped(1, 60, 0)), 1, &skipped));
     let items = [0, 1].map(|place| key(item(place, true, stamped(2, 60, 0))));
     assert!(table.keep_once(&items[0], 2, &skipped) && table.keep_once(&items[1], 3, &skipped));
-    table.tidy_keys(u64::MAX);
+    table.tidy_keys(u64::MAX, 0);
     let table = restored(&table, BOUNDS_VERSION, 0);
     assert_eq!(table.keys().reply_bytes(), 0);
     assert_eq!(table.keys().kept(&key(stamped(1, 60, 0))), Kept::Reply(1, skipped.clone()));

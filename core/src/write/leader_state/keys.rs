@@ -32,6 +32,9 @@ const BUDGET_FULL: &str =
 const MEMORY_FULL: &str = "the memory for idempotency keys is full: try again later. Keys that carry their time, such as a UUIDv7, \
                            need it only for two minutes";
 
+const MEMORY_FULL_FOR_CLOCK: &str = "the memory for idempotency keys is full, and the time in this key is too far from the cluster's to let \
+                                     it leave early: make each key just before its first attempt, and check the clocks";
+
 const TOO_OLD: &str = "the key is too old: its request may have taken effect before, and does not now";
 
 const NO_TIME: &str = "the group has forgotten some keys early, and this client is too old to show that its key is not among them: \
@@ -77,7 +80,9 @@ impl Keys {
     fn in_flight(&self, key: &Once) -> Option<Known> {
         let (last, _) = self.in_flight.get(&[key.id[0], key.id[1]])?;
         Some(match last.item {
-            Some(item) if key.repeats(last.id, true) => Known::Through(item.place),
+            Some(item) if key.item.is_some() && (key.id, key.note) == (last.id, last.note) => {
+                Known::Through(item.place)
+            }
             _ => Known::Whole,
         })
     }
@@ -146,6 +151,7 @@ impl LeaderState {
             _ if !versions.allow_notes() || count < budgets.assured_keys() => return Ok(()),
             KeyRoom::ForAll => return Ok(()),
             KeyRoom::ForShortStays if now.may_evict(key) => return Ok(()),
+            KeyRoom::ForShortStays if key.note.stamp > 0 => MEMORY_FULL_FOR_CLOCK,
             KeyRoom::ForShortStays | KeyRoom::None => MEMORY_FULL,
         };
         crate::sometimes!("a key is refused because there is no memory for it");

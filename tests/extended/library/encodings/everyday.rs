@@ -96,8 +96,9 @@ async fn a_lazy_client_outlasts_a_late_start_and_takes_keys() {
         assert!(matches!(other, Some(ProposeError::KeyReused)), "{other:?}");
     }
     // A program may begin to bind its keys while they are in use.
+    let unbound = |text| OnceKey::plain(text).unbound();
     for (key, index) in
-        [(OnceKey::plain("k"), 2), (OnceKey::plain("old"), 3), (OnceKey::plain("old").for_request("any"), 3)]
+        [(unbound("k"), 2), (unbound("old"), 3), (OnceKey::plain("old").for_request("any"), 3)]
     {
         assert_eq!(seats.propose_once(&key, hold(4)).await.unwrap().index, index);
     }

@@ -3,6 +3,7 @@
 mod checks;
 mod growing;
 mod kafka;
+mod keys;
 mod moves;
 mod refusals;
 mod rows;
