@@ -139,7 +139,9 @@ impl Requests {
                 };
                 self.is_memory_small && history.record(*index).is_none_or(is_own)
             }
-            (ProposeError::KeyTooOld, Form::Single) => self.is_memory_small && key.has_time,
+            (ProposeError::KeyTooOld, Form::Single) | (ProposeError::Expired { .. }, Form::Batch { .. }) => {
+                self.is_memory_small && key.has_time
+            }
             // Of a batch without its replies, a group knows only the last item.
             (ProposeError::KeyTooOld, Form::Batch { keeps_replies }) => {
                 self.is_memory_small || !keeps_replies
