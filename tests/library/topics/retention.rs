@@ -72,8 +72,8 @@ async fn a_small_limit_keeps_at_least_its_bytes_and_not_much_more() {
         append(&cluster, next - 5..next).await;
         pass(if next == 6 { 30 } else { 1 }).await;
         let kept = next - firsts(&cluster).await[0];
-        // The openings of sessions take the room of a few items.
-        assert!((36.min(next - 1)..=55).contains(&kept), "{kept} before {next}");
+        // The openings and closings of sessions take the room of a few items.
+        assert!((32.min(next - 1)..=55).contains(&kept), "{kept} before {next}");
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use lovebird_tests::harness::{Cluster, Http, Node, until};
@@ -26,11 +27,13 @@ pub fn store_folders(node: &Node) -> Vec<PathBuf> {
 pub struct Account {
     pub name: String,
     acknowledged: AtomicU32,
+    /// The size of the entry that has no reply yet. A retry must repeat it.
+    open_bytes: Mutex<Option<u16>>,
 }
 
 impl Account {
     pub fn new(name: impl Into<String>) -> Account {
-        Account { name: name.into(), acknowledged: AtomicU32::new(0) }
+        Account { name: name.into(), acknowledged: AtomicU32::new(0), open_bytes: Mutex::default() }
     }
 
     pub fn acknowledged(&self) -> u32 {
@@ -39,11 +42,13 @@ impl Account {
 
     pub fn try_add(&self, http: &Http, bytes: u16) -> Option<()> {
         let (name, number) = (&self.name, self.acknowledged() + 1);
+        let bytes = *self.open_bytes.lock().unwrap().get_or_insert(bytes);
         let body = json!({"account": name, "bytes": bytes}).to_string();
         let reply = http.post_keyed("/commands?timeout_ms=2000", &format!("{name}/{number}"), &body);
         let reply = reply.ok().filter(|reply| !matches!(reply.status, 503 | 504))?;
         assert_eq!(reply.body["reply"], number, "{name} has lost or repeated an entry: {reply:?}");
         self.acknowledged.store(number, Ordering::SeqCst);
+        *self.open_bytes.lock().unwrap() = None;
         Some(())
     }
 
