@@ -45,12 +45,18 @@ impl Witnesses {
     }
 }
 
-/// Whether the page cache has this byte. It keeps a page that is not written yet, and a read of that says nothing about the device.
+/// Whether the page cache may have this byte. It keeps a page that is not written yet, and a read of that says nothing about the device.
 #[cfg(target_os = "linux")]
 fn is_cached(file: &dyn DiskFile, offset: u64) -> bool {
     use rustix::io::{ReadWriteFlags, preadv2};
     let read = |file| preadv2(file, &mut [io::IoSliceMut::new(&mut [0])], offset, ReadWriteFlags::NOWAIT);
-    file.of_system().is_some_and(|file| read(file).is_ok())
+    file.of_system().is_some_and(|file| !proves_uncached(read(file)))
+}
+
+/// Judges a read that must not wait for the device. Some file systems refuse all such reads, and then prove nothing.
+#[cfg(target_os = "linux")]
+fn proves_uncached(read: rustix::io::Result<usize>) -> bool {
+    read == Err(rustix::io::Errno::AGAIN)
 }
 
 #[cfg(not(target_os = "linux"))]
@@ -127,5 +133,15 @@ mod tests {
         assert_eq!(error(), io::ErrorKind::InvalidData);
         disk.make_unreadable(Path::new("second"), 0);
         assert_eq!(error(), io::ErrorKind::Other);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_file_system_that_cannot_tell_what_is_cached_proves_nothing() {
+        use rustix::io::Errno;
+        assert!(proves_uncached(Err(Errno::AGAIN)));
+        for read in [Ok(1), Ok(0), Err(Errno::OPNOTSUPP), Err(Errno::NOSYS), Err(Errno::INVAL)] {
+            assert!(!proves_uncached(read), "{read:?}");
+        }
     }
 }
