@@ -25,7 +25,7 @@ use super::monitor::Monitor;
 use super::pacer::Pacer;
 use super::router::Router;
 use super::scrub::Scrub;
-use super::{Config, Parts, leader_zone, receipts};
+use super::{Config, Parts, leader_zone, read_only, receipts};
 use crate::audit::Auditor;
 use crate::client::{ClientOptions, NameClients};
 use crate::error::{GroupsError, StartError, Stopped};
@@ -180,6 +180,10 @@ impl UntypedNode {
             self.life.tasks.add(runtime::spawn(Scrub::run(mender.clone())));
             self.life.tasks.add(runtime::spawn(mender.clone().reopen_damaged_groups()));
             self.life.tasks.add(runtime::spawn(mender.clone().rebuild_damaged_states()));
+        }
+        // The simulator's disks fail only in a write or a sync.
+        if cfg!(not(madsim)) {
+            self.life.tasks.add(runtime::spawn(read_only::keep_watching(mender.clone())));
         }
         self.life.tasks.add(runtime::spawn(receipts::keep_saving(mender)));
     }

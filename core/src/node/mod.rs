@@ -12,6 +12,7 @@ mod pacer;
 mod clock_jumps;
 mod mender;
 mod scrub;
+mod read_only;
 mod skips;
 mod cut;
 mod stores;

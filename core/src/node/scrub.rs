@@ -7,6 +7,7 @@ use std::io::{self, Read};
 use std::time::Duration;
 
 use super::mender::Mender;
+use super::read_only::stop_if_read_only;
 use crate::format::entry::EntryId;
 use crate::instance::Instance;
 use crate::monitoring::metrics;
@@ -61,6 +62,10 @@ impl Scrub {
                     scrub.check_snapshot(&servers.instance, last).await;
                 }
                 scrub.check_store(&servers.instance).await;
+            }
+            // No file opens on a read-only file system, but none is damaged for that.
+            if scrub.trouble.is_some() && stop_if_read_only(&scrub.mender).await {
+                return;
             }
             match scrub.trouble.take() {
                 Some(text) => scrub.mender.telemetry().raise(Trouble::Damaged, "scrub", text, Duration::MAX),

@@ -33,6 +33,15 @@ pub trait Disk: Send + Sync + 'static {
     /// Returns `NotFound` if the file does not exist.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
 
+    /// Fails if the file system of this file takes no more writes. Changes nothing. Any other obstacle, such as a missing file, is no error.
+    #[doc(hidden)]
+    fn check_writable(&self, path: &Path) -> io::Result<()> {
+        match self.open(path) {
+            Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => Err(error),
+            _ => Ok(()),
+        }
+    }
+
     /// Whether a file or a directory exists at `path`.
     fn exists(&self, path: &Path) -> io::Result<bool>;
 

@@ -18,6 +18,9 @@ pub trait Medium: Send + Sync + 'static {
     /// The disk on which the files lie. Never waits.
     fn volume(&self) -> Arc<dyn Volume>;
 
+    /// Fails if the file system takes no more writes. Changes nothing.
+    fn check_writable(&self) -> io::Result<()>;
+
     /// Checks the next piece of the log, about a megabyte.
     fn scrub_log(&self) -> Scrubbed;
 

@@ -41,6 +41,18 @@ impl Disk for RealDisk {
         open_with(path, OpenOptions::new().read(true).write(true))
     }
 
+    /// After an error of its device, a file system turns read-only, or shuts down and answers each call with `EIO`.
+    #[cfg(unix)]
+    fn check_writable(&self, path: &Path) -> io::Result<()> {
+        use rustix::io::Errno;
+        match OpenOptions::new().write(true).open(path) {
+            Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::ROFS | Errno::IO)) => {
+                Err(at(path, error))
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn exists(&self, path: &Path) -> io::Result<bool> {
         fs::exists(path).map_err(|e| at(path, e))
     }

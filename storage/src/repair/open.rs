@@ -54,6 +54,10 @@ impl Medium for OpenFiles {
         Arc::new(DataVolume { disk: self.disk.clone(), path: self.path.clone() })
     }
 
+    fn check_writable(&self) -> io::Result<()> {
+        self.change(|disk| disk.check_writable(&self.path.join(IDENTITY)))
+    }
+
     fn scrub_log(&self) -> Scrubbed {
         self.scrub.step()
     }

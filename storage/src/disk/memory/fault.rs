@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::MutexGuard;
 
-use super::{MemoryDisk, State};
+use super::{MemoryDisk, State, error_at};
 #[cfg(doc)]
 use crate::disk::{Disk, DiskFile};
 
@@ -46,6 +46,7 @@ pub enum Space {
 pub(super) struct FaultPlan {
     failures: Vec<Failure>,
     power_loss: Option<PowerLoss>,
+    is_read_only: bool,
     pub(super) while_reading: Option<Box<dyn FnOnce() + Send>>,
 }
 
@@ -69,8 +70,16 @@ pub(super) struct PowerLoss {
 }
 
 impl FaultPlan {
+    pub(super) fn check_writable(&self, path: &Path) -> io::Result<()> {
+        if self.is_read_only { Err(error_at(path, io::ErrorKind::ReadOnlyFilesystem)) } else { Ok(()) }
+    }
+
     /// Counts the call. Returns an error if a failure is planned for this call.
     pub(super) fn fault(&mut self, kind: Fault, path: &Path) -> io::Result<()> {
+        // A read-only disk takes no half of a write either.
+        if kind != Fault::ShortWrite {
+            self.check_writable(path)?;
+        }
         for at in 0..self.failures.len() {
             let failure = &mut self.failures[at];
             // For each write, the disk calls this function twice: with `Fault::Write` and with `Fault::ShortWrite`. A failure of the kind
@@ -99,6 +108,7 @@ impl FaultPlan {
     pub(super) fn clear(&mut self) {
         self.failures.clear();
         self.power_loss = None;
+        self.is_read_only = false;
     }
 }
 
@@ -172,6 +182,12 @@ impl MemoryDisk {
         assert!(nth > 0, "the next call is number 1");
         let loss = PowerLoss { within: path.into(), left: nth, keep: Box::new(keep), then: Box::new(then) };
         self.state().plan.power_loss = Some(loss);
+    }
+
+    /// Until the next crash or kill, no file can be opened or changed, as on a file system that has turned read-only. Open files can
+    /// still be read.
+    pub fn turn_read_only(&self) {
+        self.state().plan.is_read_only = true;
     }
 
     /// Sets the free space.

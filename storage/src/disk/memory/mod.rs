@@ -279,6 +279,7 @@ impl Disk for MemoryDisk {
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let state = self.live_state()?;
         let file = state.names.get(path).ok_or_else(|| error_at(path, io::ErrorKind::NotFound))?;
+        state.plan.check_writable(path)?;
         Ok(state.handle(self, path, file))
     }
 
