@@ -32,8 +32,9 @@ struct Healer {
 /// Starts the healer, if the replica has a store and its node repairs itself.
 pub(super) fn start(servers: &Servers, tasks: &Tasks) {
     let instance = servers.instance.clone();
-    let is_automatic = instance.upkeep.as_ref().is_some_and(|upkeep| upkeep.is_automatic);
-    let Some(store) = instance.replica.store().filter(|_| is_automatic).cloned() else { return };
+    let Some(store) = instance.replica.store().filter(|store| store.setting().gets_healer).cloned() else {
+        return;
+    };
     let reports = store.appoint_healer();
     let stop = instance.stop.clone();
     let provenance = servers.receiving.provenance.clone();

@@ -11,6 +11,7 @@
 //! Second, a task of the leader waits while the user's code decodes commands. Therefore the end has a timeout for each of these parts
 //! ([`STEP_TIMEOUT`]). Code that still runs after that does no harm, because the node closes the stores.
 
+use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -51,9 +52,18 @@ impl Lifecycle {
         service: Erased,
         storage: impl Send + 'static,
     ) -> Result<Self, StartError> {
-        let (tasks, storage) =
-            (Arc::new(Tasks::default()), (service.0.store().cloned().map(CloseStore), storage));
-        let servers = Arc::new(foundation.start(service, &tasks).await?);
+        let tasks = Arc::new(Tasks::default());
+        let store = service.0.store().cloned();
+        let storage = (store.clone().map(CloseStore), storage);
+        let servers = match foundation.start(service, &tasks).await {
+            // The replay has met a damaged store. As after damage in any other file, the caller can repair it with a second attempt.
+            Err(StartError::Stopped(Stopped::Storage(text)))
+                if store.as_ref().is_some_and(|store| store.has_stopped_at_damage()) =>
+            {
+                return Err(StartError::Storage(io::Error::new(io::ErrorKind::InvalidData, text)));
+            }
+            started => Arc::new(started?),
+        };
         let instance = servers.instance.clone();
         let ((alive, dropped), consensus) = (oneshot::channel(), instance.consensus.clone());
         // Nothing is ever sent, so the receiver completes when the sender is dropped.

@@ -246,6 +246,7 @@ impl Foundation {
             room: room.clone(),
             load: replica.telemetry().load.clone(),
             streams_freely: self.config.streams_freely(),
+            gets_healer: self.upkeep.as_ref().is_some_and(|upkeep| upkeep.is_automatic),
             readers: self.shared_history.readers.clone(),
             stop: Box::new(move |reason| stop.set(reason)),
             release: Box::new(move || {

@@ -8,7 +8,8 @@
 //! 3. The instance's healer borrows an image, and the replica imports it and goes on.
 //!
 //! No thread waits meanwhile, so the simulator runs the same steps. Without a healer, damage stops the replica, and its
-//! next start replaces the store.
+//! next start replaces the store. So it does if the replay of a start cannot go on. A node that repairs itself makes
+//! that next start by itself.
 
 use std::io;
 use std::sync::Arc;
@@ -87,12 +88,14 @@ impl LiveStore {
         if error.kind() != io::ErrorKind::InvalidData || !is_current() {
             return;
         }
-        let Some(healer) = self.healer.get() else {
+        // A starting replica goes on after a failed read, and its healer will find the report.
+        let can_wait = extent == Extent::Reads && self.setting().gets_healer;
+        if self.healer.get().is_none() && !can_wait {
             if extent == Extent::Writes || !self.setting().folders.is_only_copy(&opened.folder) {
                 self.fail(error);
             }
             return;
-        };
+        }
         if lock(&opened.damage).as_ref().is_some_and(|known| known.extent >= extent) {
             return;
         }
@@ -109,7 +112,9 @@ impl LiveStore {
         if extent == Extent::Writes {
             self.pause();
         }
-        healer.raise();
+        if let Some(healer) = self.healer.get() {
+            healer.raise();
+        }
     }
 
     /// Stops the replica, because it cannot go on with its store and gets no other.

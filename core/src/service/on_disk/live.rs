@@ -46,6 +46,8 @@ pub(crate) struct Setting {
     pub(crate) load: Arc<Load>,
     /// Whether a streamed image may exceed the node's rate for snapshots.
     pub(crate) streams_freely: bool,
+    /// Whether the store gets a healer once its replica has started.
+    pub(crate) gets_healer: bool,
     /// The threads for queries.
     pub(crate) readers: WorkerPool,
     pub(crate) stop: Box<dyn Fn(Stopped) + Send + Sync>,
@@ -65,6 +67,7 @@ pub(crate) struct LiveStore {
     changing: RwLock<()>,
     is_closed: AtomicBool,
     has_disk_failed: AtomicBool,
+    has_stopped_at_damage: AtomicBool,
     /// Raised at each new damage, once the store has a healer.
     pub(super) healer: OnceLock<Arc<Signal>>,
     /// See [`LiveStore::is_paused`].
@@ -91,6 +94,7 @@ impl LiveStore {
             changing: RwLock::default(),
             is_closed: AtomicBool::new(false),
             has_disk_failed: AtomicBool::new(false),
+            has_stopped_at_damage: AtomicBool::new(false),
             healer: OnceLock::new(),
             is_paused: AtomicBool::new(false),
             output_bytes: AtomicU64::new(0),
@@ -182,6 +186,7 @@ impl LiveStore {
         }
         let text = if error.kind() == io::ErrorKind::InvalidData {
             self.mark(Doubt::Unusable);
+            self.has_stopped_at_damage.store(true, Ordering::SeqCst);
             format!("the store is damaged, so the next start replaces it: {error}")
         } else {
             self.has_disk_failed.store(true, Ordering::SeqCst);
@@ -196,6 +201,11 @@ impl LiveStore {
         if let Ok(opened) = self.opened() {
             self.report(&opened, error, Extent::Reads);
         }
+    }
+
+    /// Whether damage in the store has stopped the replica. Its next start then replaces the store.
+    pub(crate) fn has_stopped_at_damage(&self) -> bool {
+        self.has_stopped_at_damage.load(Ordering::SeqCst)
     }
 
     /// Whether the store has failed for a reason that concerns the whole node, such as a full disk.

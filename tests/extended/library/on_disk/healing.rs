@@ -1,18 +1,20 @@
 //! A flipped bit in a store reaches nobody, and the running replica gets a new store.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use lovebird::settings::Config;
 use lovebird::status::Stopped;
 use lovebird::store::Store;
-use lovebird::{Read, operate};
+use lovebird::{Client, OnDisk, Read, operate};
 use lovebird_core::format::identity::ClusterId;
+use lovebird_core::ports::transport::Health;
 use lovebird_sqlite::SqliteStore;
 use lovebird_storage::rescue::{rescue, survey};
 use lovebird_storage::snapshot::inspect::verify_stores_without_snapshot;
 use lovebird_storage::{ReadOnlyDisk, RealDisk};
+use lovebird_tests::harness::ports::free_address;
 use lovebird_tests::in_memory::{Cluster, LONG, steady, stop_reason, until};
 
 use super::sql::{Service, Sql, run, started};
@@ -31,11 +33,15 @@ async fn flip(cluster: &mut Cluster<Service>) -> PathBuf {
     cluster.shut_down(1).await;
     let store =
         fs::read_dir(cluster.data_dir(1).join("stores/group-0")).unwrap().next().unwrap().unwrap().path();
+    damage_order(&store);
+    store
+}
+
+fn damage_order(store: &Path) {
     let mut bytes = fs::read(store.join("state.sqlite")).unwrap();
     let offset = bytes.windows(8).position(|bytes| bytes == b"PAY 1000").unwrap();
     bytes[offset + 4] = b'9';
     fs::write(store.join("state.sqlite"), bytes).unwrap();
-    store
 }
 
 async fn read_order(cluster: &Cluster<Service>) -> String {
@@ -108,6 +114,59 @@ async fn a_lone_node_serves_until_a_command_needs_the_damaged_page() {
     cluster.restart(1).await;
     assert_eq!(read_order(&cluster).await, "PAY 1000");
     cluster.kill_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_heals_a_page_that_the_replay_of_its_start_needs() {
+    const SHARD: u32 = 2;
+    async fn client_of(cluster: &Cluster<Service>, group: u32) -> Client<Service> {
+        match group {
+            SHARD => cluster.node(1).groups::<Service>("shards").await.unwrap().group(0).with_timeout(LONG),
+            _ => cluster.node(1).client(),
+        }
+    }
+    let make = || OnDisk::new(Sql::default());
+    for group in [0, SHARD] {
+        let mut cluster = Cluster::new(1, move |_| make())
+            .with_config(steady())
+            .on_machine(tempfile::tempdir().unwrap(), free_address, move |_, builder| {
+                builder.groups("shards", 1, move |_| make())
+            })
+            .started()
+            .await;
+        run(&client_of(&cluster, group).await, "INSERT INTO orders VALUES (1, 'PAY 1000') RETURNING 'done'")
+            .await;
+        cluster.shut_down(1).await;
+        let stores = cluster.data_dir(1).join(format!("stores/group-{group}"));
+        let store = fs::read_dir(stores).unwrap().next().unwrap().unwrap().path();
+        let files = fs::read_dir(&store).unwrap().map(|file| file.unwrap().path());
+        let older: Vec<_> = files.map(|path| (fs::read(&path).unwrap(), path)).collect();
+
+        // With the second command, the log stores that the first one is committed.
+        cluster.restart(1).await;
+        for _ in 0..2 {
+            run(&client_of(&cluster, group).await, "INSERT INTO other SELECT text FROM orders RETURNING a")
+                .await;
+        }
+        cluster.shut_down(1).await;
+
+        // The store lacks both commands, as after a kill. So the next start applies them again.
+        fs::remove_dir_all(&store).unwrap();
+        fs::create_dir(&store).unwrap();
+        for (bytes, path) in older {
+            fs::write(path, bytes).unwrap();
+        }
+        damage_order(&store);
+        cluster.restart(1).await;
+        until("the damaged store is aside", || {
+            assert_ne!(cluster.node(1).health(), Health::Stopped, "group {group}");
+            (!store.exists()).then_some(())
+        })
+        .await;
+        let rows = run(&client_of(&cluster, group).await, "SELECT group_concat(a) FROM other").await;
+        assert_eq!(rows, "PAY 1000,PAY 1000", "group {group}");
+        cluster.kill_all().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
