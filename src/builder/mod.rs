@@ -11,6 +11,7 @@ mod reshape;
 #[cfg(feature = "serve")]
 mod server;
 mod settings;
+mod starts;
 mod platform;
 
 use std::marker::PhantomData;
@@ -388,7 +389,8 @@ impl<S: Service> NodeBuilder<S> {
     ///
     /// Call this within a tokio runtime with time and I/O. The node runs on this runtime until you call [`Node::shutdown`], even if you
     /// drop all handles. After the shutdown, you can start the node again from the same directory, even in the same process. If you drop
-    /// the future of this method, the node stops waiting for its cluster, or shuts down as soon as it has started.
+    /// the future of this method, the node stops waiting for its cluster, or shuts down as soon as it has started. A later start with the
+    /// same directory or address waits for that.
     ///
     /// # Errors
     /// The text of the [`StartError`] says what is wrong and what to do. A failed start loses no data, and you can use the data directory

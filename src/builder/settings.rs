@@ -14,6 +14,7 @@ use super::joining::Joining;
 use super::keys::{Keys, delete_key_groups};
 use super::platform::{Access, RealPlatform};
 use super::port::Port;
+use super::starts::Turn;
 use crate::host::{AnyNode, Config, Host, Program};
 
 #[derive(Clone)]
@@ -78,15 +79,20 @@ impl Settings {
             warn_on_windows();
             let (done, started) = oneshot::channel();
             let (confirm, confirmed) = oneshot::channel();
+            let mut turn = Turn::take(&self.config, wanted.clone());
             runtime::spawn(async move {
                 let port = self.port.clone();
-                let result = self.start_here(wanted).await;
+                let result = match turn.wait().await {
+                    Ok(()) => self.start_here(wanted).await,
+                    Err(error) => Err(error),
+                };
                 port.end_start();
                 let node = result.as_ref().ok().cloned();
                 let is_taken = done.send(result).is_ok() && confirmed.await.is_ok();
                 if let Some(unwanted) = node.filter(|_| !is_taken) {
                     unwanted.abort().await;
                 }
+                drop(turn);
             });
             let result = started.await;
             // Sending fails only if the task has ended.

@@ -4,13 +4,13 @@ use std::error::Error;
 use std::fs;
 use std::net::TcpListener;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::FutureExt;
-use lovebird::{Node, NodeBuilder, StartError};
+use lovebird::{NodeBuilder, StartError};
 
 use super::single_node::{GatedSum, NodeSetup, add};
-use lovebird_tests::in_memory::{Cluster, HookedSum, LONG, Sum};
+use lovebird_tests::in_memory::{Cluster, LONG, Sum};
 use lovebird_tests::network::{Fault, Firewall};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -46,7 +46,7 @@ async fn a_cancelled_start_leaves_the_directory_free() {
     let start =
         || setup.node(GatedSum::default()).member(2, silent.local_addr().unwrap().to_string()).start();
     tokio::time::timeout(Duration::from_millis(500), start()).await.unwrap_err();
-    start_when_free(start).await;
+    start().await.unwrap().shutdown().await;
 }
 
 /// The node has started, but the caller drops the future without polling it again, as `select!` may do.
@@ -61,21 +61,35 @@ async fn a_start_that_is_cancelled_at_its_end_leaves_the_directory_free() {
     let operator = lovebird::operate([setup.address.clone()]).with_timeout(LONG);
     operator.hand_over(Some(1)).await.unwrap();
     drop(first);
-    start_when_free(start).await;
+    start().await.unwrap().shutdown().await;
 }
 
-async fn start_when_free<F: Future<Output = Result<Node<HookedSum>, StartError>>>(start: impl Fn() -> F) {
-    let started_at = Instant::now();
-    let node = loop {
-        match start().await {
-            Ok(node) => break node,
-            // The cancelled start takes a moment to end.
-            Err(StartError::Listen { .. } | StartError::Locked { .. }) if started_at.elapsed() < LONG => {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-            Err(error) => panic!("{error}"),
-        }
-    };
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_start_waits_for_one_that_was_cancelled_during_its_replay() {
+    let setup = NodeSetup::new();
+    let node = setup.node(GatedSum::default()).start().await.unwrap();
+    assert_eq!(add(&node, 3).await, 3);
+    node.shutdown().await;
+
+    let replaying = GatedSum::default();
+    let closed = replaying.work.close();
+    tokio::select! {
+        biased;
+        () = replaying.work.until_blocking() => {}
+        _ = setup.node(replaying.clone()).start() => panic!("the start has ended before its replay"),
+    }
+
+    // This start is cancelled while it waits, so it must not replay anything.
+    let impatient = GatedSum::default();
+    let waiting = tokio::time::timeout(Duration::from_millis(200), setup.node(impatient.clone()).start());
+    assert!(waiting.await.is_err(), "the start has not waited");
+
+    let mut last = Box::pin(setup.node(GatedSum::default()).start());
+    assert!(last.as_mut().now_or_never().is_none());
+    drop(closed);
+    let node = last.await.unwrap();
+    assert_eq!(add(&node, 1).await, 4);
+    assert_eq!(impatient.work.arrivals(), 0);
     node.shutdown().await;
 }
 
