@@ -52,6 +52,19 @@ impl Answers {
         self.confirms(self, group) || (has_leader && self.has_majority(group))
     }
 
+    /// Whether a round of the pause can end with these answers. They must confirm the `earlier` round, or else be fit to take its place.
+    ///
+    /// While no log has grown, a further answer may still confirm the earlier round, and a new round would only repeat this one.
+    pub(super) fn suffice(&self, earlier: &Answers, groups: &[GroupId]) -> bool {
+        let end = |round: &Answers, group: GroupId| round.end_of(group).map(|end| end.applied.raft_index);
+        let has_grown = groups.iter().any(|group| end(self, *group) > end(earlier, *group));
+        if has_grown {
+            groups.iter().all(|group| self.can_settle(*group))
+        } else {
+            groups.iter().all(|group| self.confirms(earlier, *group))
+        }
+    }
+
     /// The longest history that any replica has, and the longest that any replica needs.
     pub(super) fn past_of(&self, group: GroupId) -> Option<NeededPast> {
         self.replicas(group).iter().filter_map(|end| end.past).reduce(|one, other| NeededPast {
@@ -75,6 +88,8 @@ mod tests {
     use crate::format::identity::Membership;
     use crate::ports::transport::backups::{End, Life};
 
+    const LEADER: u64 = 1;
+
     /// Each row has a node, its last applied entry and its last entry.
     fn round(voters: &[&[u64]], rows: &[(u64, u64, u64)]) -> Answers {
         let voters = voters.iter().map(|set| set.iter().copied().map(RaftId::from).collect()).collect();
@@ -89,7 +104,7 @@ mod tests {
                 time: 0,
                 voters: voters.clone(),
                 last,
-                is_working_leader: false,
+                is_working_leader: node == LEADER,
                 past: None,
             };
             answers.add(node.into(), NodeEnds { knows_directory: false, replicas: vec![end] });
@@ -110,10 +125,27 @@ mod tests {
     }
 
     #[test]
+    fn a_round_waits_only_for_a_majority_and_for_the_leader_of_a_busy_group() {
+        let voters: &[&[u64]] = &[&[1, 2, 3]];
+        let earlier = round(voters, &[(1, 7, 7), (2, 7, 7), (3, 7, 7)]);
+        let suffice = |rows| round(voters, rows).suffice(&earlier, &[0]);
+        assert!(!suffice(&[]));
+        assert!(suffice(&[(1, 7, 7), (2, 6, 7)]));
+        assert!(suffice(&[(2, 7, 7), (3, 7, 7)]), "an idle group needs no leader");
+        assert!(suffice(&[(1, 9, 9), (2, 8, 9)]), "the next round can confirm entry 9");
+        assert!(suffice(&[(1, 9, 10), (2, 8, 10)]), "the next round finds the entry that has slipped");
+        assert!(!suffice(&[(1, 9, 9)]), "a leader alone proves nothing");
+        assert!(!suffice(&[(2, 8, 9), (3, 8, 9)]), "the leader may still be writing");
+        assert!(!suffice(&[(1, 7, 7), (2, 5, 9)]), "node 2 has an old leader's entries, so node 3 decides");
+    }
+
+    #[test]
     fn a_change_of_the_members_needs_both_majorities() {
         let joint: &[&[u64]] = &[&[1, 2, 3], &[3, 4, 5]];
         let earlier = round(joint, &[(1, 7, 7)]);
         assert!(!round(joint, &[(1, 7, 7), (2, 7, 7), (3, 7, 7)]).confirms(&earlier, 0));
         assert!(round(joint, &[(1, 7, 7), (3, 7, 7), (4, 7, 7)]).confirms(&earlier, 0));
+        assert!(!round(joint, &[(1, 9, 9), (2, 9, 9), (3, 9, 9)]).suffice(&earlier, &[0]));
+        assert!(round(joint, &[(1, 9, 9), (3, 9, 9), (4, 9, 9)]).suffice(&earlier, &[0]));
     }
 }

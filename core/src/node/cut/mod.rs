@@ -1,6 +1,6 @@
 //! Finds a *cut*: the ends of all logs at one instant. Any node can do that for a backup.
 //!
-//! The node asks all nodes about all their replicas, in rounds. A round begins after the one before it has ended.
+//! The node asks the nodes about all their replicas, in rounds. A round begins after the one before it has ended.
 //!
 //! 1. For each group, one round names an entry that a replica has applied. So this entry was committed before the round ended.
 //! 2. In the next round, a majority of the voters at that entry hold no later one. So none was committed when this round began.
@@ -10,8 +10,12 @@
 //!
 //! A busy cluster has no such instant by itself. So its leaders delay new records until two rounds agree. The proof does not rely on
 //! the delay. Nothing is delayed while a group is stuck, because the cut would fail anyway. A lone group needs only one round.
+//!
+//! The first round delays nothing, and waits for all running nodes, because it places the backup's hold and finds the longest history. The
+//! rounds of the [`pause`] wait only for the leaders and for a majority of each group. The proof needs no other answer.
 
 mod answers;
+mod pause;
 mod sources;
 mod risky_skips;
 
@@ -25,10 +29,11 @@ use crate::format::identity::{GroupId, RaftId};
 use crate::history::backups::DELAY_MAX;
 use crate::history::origin_of;
 use crate::planted::{self, Bug};
-use crate::ports::runtime::{self, Instant, join_all};
-use crate::ports::transport::backups::{BackupHold, Cut, GroupEnd, Obstacle, Round};
+use crate::ports::runtime::{Instant, join_all};
+use crate::ports::transport::backups::{BackupHold, Cut, GroupEnd, NodeEnds, Obstacle, Round};
 use crate::ports::transport::{TransportError, TransportResult, calls};
 use answers::Answers;
+use pause::Pause;
 
 /// Time in which a node must answer the first round, or this node must catch up.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -63,6 +68,11 @@ impl Scope {
         let placement = self.directory.as_ref().and_then(|directory| directory.placements.get(&group));
         group <= DIRECTORY_GROUP || placement.is_some_and(|it| it.replicas().any(|placed| placed == replica))
     }
+
+    fn narrow(&self, mut ends: NodeEnds) -> NodeEnds {
+        ends.replicas.retain(|end| self.includes(end.group, end.replica));
+        ends
+    }
 }
 
 impl Handler {
@@ -93,10 +103,8 @@ impl Handler {
         if obstacle.is_some() || !is_exact || scope.directory.is_none() || planted::is(Bug::CutInOneRound) {
             return Ok(Cut { obstacle, ..self.describe(&scope, &look, &look) });
         }
-        let number = runtime::random_u64();
         let paused = Instant::now();
-        let confirmed = self.confirm(&scope, &look, number, delay).await;
-        self.ask_all(&scope, &look.nodes, Round::Release(number), delay).await;
+        let confirmed = self.confirm(&scope, &look, delay).await;
         let pause = paused.until(Instant::now()).min(delay);
         let cut = self.describe(&scope, &look, confirmed.as_ref().unwrap_or(&look));
         Ok(Cut { obstacle: confirmed.err().map(Obstacle::Unavailable), pause, ..cut })
@@ -145,24 +153,17 @@ impl Handler {
     }
 
     /// Delays new records until one round confirms the one before it. Returns that earlier round.
-    async fn confirm(
-        &self,
-        scope: &Scope,
-        look: &Answers,
-        number: u64,
-        delay: Duration,
-    ) -> Result<Answers, String> {
-        let expiry = Instant::now() + delay;
+    async fn confirm(&self, scope: &Scope, look: &Answers, delay: Duration) -> Result<Answers, String> {
+        let pause = Pause::new(self, &look.nodes, delay);
         let mut earlier = look.clone();
         let mut rounds = 0;
         loop {
-            let left = Instant::now().until(expiry);
-            let later = self.ask_all(scope, &earlier.nodes, Round::Delay(number, left), left).await;
+            let later = pause.round(scope, &earlier).await;
             let Some(moving) = scope.groups.iter().find(|group| !later.confirms(&earlier, **group)) else {
                 break;
             };
             rounds += 1;
-            if rounds == DELAYED_ROUNDS_MAX || Instant::now() >= expiry {
+            if rounds == DELAYED_ROUNDS_MAX || Instant::now() >= pause.expiry {
                 return Err(format!("{} has not come to rest within {delay:.0?}", scope.label(*moving)));
             }
             earlier = later;
@@ -190,9 +191,8 @@ impl Handler {
         }
         let mut answers = Answers::default();
         for (disk, answer) in nodes.iter().zip(join_all(asking).await) {
-            if let Ok(Ok(mut ends)) = answer {
-                ends.replicas.retain(|end| scope.includes(end.group, end.replica));
-                answers.add(*disk, ends);
+            if let Ok(Ok(ends)) = answer {
+                answers.add(*disk, scope.narrow(ends));
             }
         }
         answers

@@ -12,4 +12,5 @@ mod remote;
 mod seeds;
 mod silent_nodes;
 mod skips;
+mod spare_nodes;
 pub mod site;
