@@ -1,6 +1,7 @@
 //! The answers to one round of a cut, and what follows from them.
 
 use crate::collections::{SharedSort, SmallMap};
+use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::identity::{GroupId, NodeId, RaftId};
 use crate::ports::transport::backups::{NeededPast, NodeEnds, ReplicaEnd};
 
@@ -63,6 +64,18 @@ impl Answers {
         } else {
             groups.iter().all(|group| self.confirms(earlier, *group))
         }
+    }
+
+    /// The directory does not count, because no caller writes to it.
+    pub(super) fn groups_led_by(&self, node: NodeId) -> usize {
+        let led = self.groups.values().flatten().filter(|end| end.is_working_leader);
+        led.filter(|end| end.replica.node == node && end.group != DIRECTORY_GROUP).count()
+    }
+
+    /// The node that leads most groups. `None` if no node leads any.
+    pub(super) fn busiest_leader(&self) -> Option<RaftId> {
+        let busiest = self.nodes.iter().copied().max_by_key(|disk| self.groups_led_by(disk.node))?;
+        (self.groups_led_by(busiest.node) > 0).then_some(busiest)
     }
 
     /// The longest history that any replica has, and the longest that any replica needs.

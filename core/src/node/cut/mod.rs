@@ -13,6 +13,9 @@
 //!
 //! The first round delays nothing, and waits for all running nodes, because it places the backup's hold and finds the longest history. The
 //! rounds of the [`pause`] wait only for the leaders and for a majority of each group. The proof needs no other answer.
+//!
+//! The pause also lasts for the round trips between the leaders and the node that runs it. A node that leads nothing may be far from them,
+//! so it asks a leader to make the cut.
 
 mod answers;
 mod pause;
@@ -25,13 +28,13 @@ use std::time::Duration;
 
 use super::handler::Handler;
 use crate::format::directory::{DIRECTORY_GROUP, Directory};
-use crate::format::identity::{GroupId, RaftId};
+use crate::format::identity::{GroupId, NodeId, RaftId};
 use crate::history::backups::DELAY_MAX;
 use crate::history::origin_of;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::{Instant, join_all};
 use crate::ports::transport::backups::{BackupHold, Cut, GroupEnd, NodeEnds, Obstacle, Round};
-use crate::ports::transport::{TransportError, TransportResult, calls};
+use crate::ports::transport::{Route, TransportError, TransportResult, calls};
 use answers::Answers;
 use pause::Pause;
 
@@ -47,6 +50,14 @@ const LOOKS_PER_DELAY: u32 = 6;
 
 /// Two rounds are enough, unless an entry slips past the delay.
 const DELAYED_ROUNDS_MAX: u32 = 8;
+
+/// Whether the ends must be those of one instant, and which node may pause the leaders for that.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Exactness {
+    None,
+    ByAnyNode,
+    ByThisNode,
+}
 
 /// The groups of the cluster, as this node knew them before the rounds.
 struct Scope {
@@ -83,6 +94,23 @@ impl Handler {
         hold: Option<BackupHold>,
         is_exact: bool,
     ) -> TransportResult<Cut> {
+        self.find_cut(first, hold, if is_exact { Exactness::ByAnyNode } else { Exactness::None }).await
+    }
+
+    pub(super) async fn cut_for_member(
+        &self,
+        route: Route,
+        hold: Option<BackupHold>,
+    ) -> TransportResult<Cut> {
+        self.find_cut(route.group, hold, Exactness::ByThisNode).await
+    }
+
+    async fn find_cut(
+        &self,
+        first: GroupId,
+        hold: Option<BackupHold>,
+        exactness: Exactness,
+    ) -> TransportResult<Cut> {
         self.serving()?;
         if first != 0 {
             return Err(TransportError::refusal("only group 0 makes cuts"));
@@ -92,7 +120,7 @@ impl Handler {
         let began = Instant::now();
         let timeout = if scope.directory.is_some() { LOOK_TIMEOUT } else { LONE_TIMEOUT };
         let nodes = self.running_nodes();
-        let mut look = self.ask_all(&scope, &nodes, Round::Look(hold), timeout).await;
+        let mut look = self.ask_all(&scope, &nodes, Round::Look(hold.clone()), timeout).await;
         if scope.directory.is_none() && look.nodes.len() < nodes.len() {
             // The wait for a silent node has aged the answers, but the cut gets the present time.
             look = self.ask_all(&scope, &look.nodes, Round::Look(None), timeout).await;
@@ -100,14 +128,43 @@ impl Handler {
         let delay = (DELAY_MIN + began.until(Instant::now()) * LOOKS_PER_DELAY).min(DELAY_MAX);
 
         let obstacle = self.obstacle(&scope, &look);
+        let is_exact = exactness != Exactness::None;
         if obstacle.is_some() || !is_exact || scope.directory.is_none() || planted::is(Bug::CutInOneRound) {
             return Ok(Cut { obstacle, ..self.describe(&scope, &look, &look) });
+        }
+        if exactness == Exactness::ByAnyNode
+            && let Some(cut) = self.cut_by_leader(&scope, &look, hold).await
+        {
+            return Ok(cut);
         }
         let paused = Instant::now();
         let confirmed = self.confirm(&scope, &look, delay).await;
         let pause = paused.until(Instant::now()).min(delay);
         let cut = self.describe(&scope, &look, confirmed.as_ref().unwrap_or(&look));
         Ok(Cut { obstacle: confirmed.err().map(Obstacle::Unavailable), pause, ..cut })
+    }
+
+    /// `None` if this node must make the cut itself.
+    async fn cut_by_leader(&self, scope: &Scope, look: &Answers, hold: Option<BackupHold>) -> Option<Cut> {
+        let peers = &self.instance.peers;
+        if look.groups_led_by(peers.local().node) > 0 {
+            return None;
+        }
+        let leader = look.busiest_leader()?;
+        let node = peers.endpoint_of(leader, &self.instance.consensus.membership());
+        let asking = calls::cut_for_member(&*node, peers.route(leader), hold);
+        let cut = peers.in_time(leader, LOOK_TIMEOUT, asking).await.ok()?.ok()?;
+
+        // The backup goes on to ask this node for the risky skips of all holders, so this node must reach them.
+        let has_answered = |holder: &NodeId| look.nodes.iter().any(|disk| disk.node == *holder);
+        let reaches_holders = cut.groups.values().all(|group| group.holders.iter().all(has_answered));
+        if cut.obstacle.is_some() || !reaches_holders {
+            return None;
+        }
+        // It also compares the cut's time with this node's clock.
+        let own = self.describe(scope, look, look);
+        let log_time = own.log_time.max(cut.log_time);
+        Some(Cut { node: own.node, addresses: own.addresses, log_time, ..cut })
     }
 
     fn scope(&self) -> Scope {

@@ -255,6 +255,9 @@ macro_rules! table_of_calls {
                 /// One member's part of that.
                 replica_ends(route: Route, round: Round) -> Reply<NodeEnds>,
                     Replicate, REPEATABLE, "replica ends";
+                /// An exact cut, for a member that leads no group. Release 0.2.4 lacks this call, and the member then makes the cut itself.
+                cut_for_member(route: Route, hold: Option<BackupHold>) -> Reply<Cut>,
+                    Replicate, ONCE, "cut for member";
                 /// The records that an operator has skipped at a risk, as each of these nodes knows them.
                 risky_skips(first: GroupId, nodes: Vec<NodeId>) -> Reply<Vec<(NodeId, GroupId, Verdicts)>>,
                     Export, REPEATABLE, "risky skips";

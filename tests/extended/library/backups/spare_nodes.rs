@@ -123,9 +123,9 @@ fn assert_no_wait_for_node_3((pause, slowest_write): (Duration, Duration)) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_delays_no_write_for_a_far_spare_node() {
+async fn a_cut_delays_no_write_for_a_far_spare_node_whichever_node_is_asked() {
     let regions = Regions::start(true).await;
-    for node in [1, 2] {
+    for node in [1, 2, 3] {
         assert_no_wait_for_node_3(regions.measure(regions.cut_at(node)).await);
     }
 }
