@@ -1,9 +1,8 @@
 //! What a request says beside its command or query.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use axum::extract::{ConnectInfo, FromRequest, Request};
+use axum::extract::{FromRequest, Request};
 use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, IF_MATCH, IF_NONE_MATCH};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use futures_util::StreamExt;
@@ -16,7 +15,6 @@ use lovebird_core::session::scope::KeyScope;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::listener::Visitor;
 use super::{Failure, json, parameters};
 use crate::clients::{Key, NAME_BYTES_MAX};
 use crate::{OnceKey, Read};
@@ -236,7 +234,6 @@ impl Call {
                 [IF_MATCH, IF_NONE_MATCH].iter().any(|name| request.headers().contains_key(name));
             let target = [request.method().as_str(), request.uri().path()].join(" ");
             let bound_parameters = bound_parameters(request.uri());
-            let visitor = request.extensions().get::<ConnectInfo<Visitor>>().cloned();
             let scope = request.extensions().get().copied();
             let has_lines = has_lines(request.headers());
             let body = body(request).await?;
@@ -246,9 +243,6 @@ impl Call {
                 return Err(Failure::invalid(format!(
                     "invalid timeout_ms {timeout_ms}: expected 1 to {TIMEOUT_MS_MAX}"
                 )));
-            }
-            if let Some(visitor) = visitor {
-                visitor.timeout_ms.store(timeout_ms, Ordering::Relaxed);
             }
             let group = parameters.group.map(|group| group.to_string()).or(parameters.key.clone());
             Ok(Call {

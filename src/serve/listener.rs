@@ -5,7 +5,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -41,8 +40,8 @@ const STRANGER_TIME: Duration = Duration::from_secs(5);
 
 const TLS_REQUIRED: &str = "this port requires TLS: use https, with a certificate of this cluster";
 
-/// If a connection carries no data in either direction for this time, it is closed. Streams of the log stay open, because they send
-/// keep-alive messages at shorter intervals.
+/// If a connection carries no data in either direction for this time, it is closed, unless the server owes it an answer. Streams of the
+/// log stay open, because they send keep-alive messages at shorter intervals.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
@@ -51,8 +50,6 @@ pub(super) struct Visitor {
     pub(super) caller: Result<Caller, String>,
     /// Whether the connection has no TLS.
     pub(super) is_plain: bool,
-    /// The timeout of a request that waits for its reply. The connection may be silent for this much longer.
-    pub(super) timeout_ms: Arc<AtomicU64>,
     pub(super) usage: Arc<Usage>,
     pub(super) strikes: Arc<Strikes>,
     pub(super) places: Arc<Places>,
@@ -188,7 +185,6 @@ impl Arrival {
         let visitor = Visitor {
             caller,
             is_plain: greeted.is_plain(),
-            timeout_ms: Arc::default(),
             usage: place.usage.clone(),
             strikes: Arc::default(),
             places: place.places.clone(),
@@ -246,10 +242,10 @@ impl Connection {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
         while self.idle.as_mut().poll(context).is_ready() {
-            match self.visitor.timeout_ms.swap(0, Ordering::Relaxed) {
-                0 => return Poll::Ready(Err(io::ErrorKind::TimedOut.into())),
-                ms => self.idle.set(sleep(Duration::from_millis(ms))),
+            if !self.visitor.usage.is_owed_an_answer() {
+                return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
+            self.idle.as_mut().reset(Instant::now() + IDLE_MAX);
         }
         done
     }
@@ -286,5 +282,56 @@ impl AsyncWrite for Connection {
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let closed = Pin::new(&mut self.stream).poll_shutdown(context);
         self.check_idle(context, closed)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use axum::body::{Body, Bytes};
+    use futures_util::{FutureExt, StreamExt, stream};
+    use tokio::io::{AsyncReadExt, DuplexStream, duplex};
+    use tokio::time::timeout;
+
+    use super::*;
+
+    /// Also returns the client's end.
+    fn connection() -> (Connection, DuplexStream) {
+        let (server, client) = duplex(64);
+        let place = Places::new(1, Refusals::default()).try_take().unwrap();
+        let visitor = Visitor {
+            caller: Ok(Caller::default()),
+            is_plain: true,
+            usage: place.usage.clone(),
+            strikes: Arc::default(),
+            places: place.places.clone(),
+            address: SocketAddr::from(([127, 0, 0, 1], 1)),
+            refusals: Refusals::default(),
+        };
+        let idle = Box::pin(sleep(IDLE_MAX));
+        (Connection { stream: Box::new(server), visitor, idle, _place: place }, client)
+    }
+
+    async fn survives_an_hour_of_silence(connection: &mut Connection) -> bool {
+        timeout(Duration::from_secs(3600), connection.read_u8()).await.is_err()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_connection_stays_open_until_its_request_is_answered() {
+        let (mut connection, _client) = connection();
+        let request = connection.visitor.usage.open_request();
+        assert!(survives_an_hour_of_silence(&mut connection).await);
+        let _response = request.respond(Body::empty());
+        assert!(!survives_an_hour_of_silence(&mut connection).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_connection_is_closed_if_its_client_owes_the_body() {
+        let (mut connection, _client) = connection();
+        let request = connection.visitor.usage.open_request();
+        let never = Body::from_stream(stream::pending::<io::Result<Bytes>>());
+        let mut body = request.receive(never).into_data_stream();
+        assert!(body.next().now_or_never().is_none());
+        assert!(!survives_an_hour_of_silence(&mut connection).await);
     }
 }

@@ -75,7 +75,6 @@ pub(super) fn guarded(
                 *response.status_mut() = head.status;
                 *response.body_mut() = body;
             }
-            visitor.timeout_ms.store(0, std::sync::atomic::Ordering::Relaxed);
             if response.status() == StatusCode::SERVICE_UNAVAILABLE {
                 response.headers_mut().entry(RETRY_AFTER).or_insert(HeaderValue::from_static("1"));
             }

@@ -1,4 +1,4 @@
-//! Follows what an HTTP connection does, to know whether it may be closed for another caller.
+//! Follows what an HTTP connection does, to know whether it may be closed for its silence, or for another caller.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -24,6 +24,8 @@ pub(super) struct Usage(Mutex<State>);
 #[derive(Debug)]
 struct State {
     open_requests: usize,
+    /// The open requests whose response has not begun.
+    unanswered: usize,
     /// Since when the connection has had nothing to do, if it has no open request.
     idle_since: Instant,
     /// Since when a handler waits for the rest of its request.
@@ -54,6 +56,7 @@ impl Usage {
     pub(super) fn new() -> Arc<Usage> {
         Arc::new(Usage(Mutex::new(State {
             open_requests: 0,
+            unanswered: 0,
             idle_since: Instant::now(),
             receiving_since: None,
             sending_since: None,
@@ -66,6 +69,12 @@ impl Usage {
     pub(super) fn spare_since(&self) -> Option<Instant> {
         let state = lock(&self.0);
         state.spare_since().filter(|_| !state.is_asked_to_close)
+    }
+
+    /// Whether the client waits for the server. Its silence is then no reason to close the connection.
+    pub(super) fn is_owed_an_answer(&self) -> bool {
+        let state = lock(&self.0);
+        state.unanswered > 0 && state.receiving_since.is_none()
     }
 
     pub(super) fn ask_to_close(&self) {
@@ -97,30 +106,38 @@ impl Usage {
     }
 
     pub(super) fn open_request(self: &Arc<Self>) -> OpenRequest {
-        lock(&self.0).open_requests += 1;
-        OpenRequest(self.clone())
+        let mut state = lock(&self.0);
+        state.open_requests += 1;
+        state.unanswered += 1;
+        OpenRequest { usage: self.clone(), is_answered: false }
     }
 }
 
 /// The connection is busy while this value exists.
-pub(super) struct OpenRequest(Arc<Usage>);
+pub(super) struct OpenRequest {
+    usage: Arc<Usage>,
+    is_answered: bool,
+}
 
 impl OpenRequest {
     /// Notices when the handler waits for the body of its request.
     pub(super) fn receive(&self, body: Body) -> Body {
-        Body::new(Watched { body, direction: Direction::Request(self.0.clone()) })
+        Body::new(Watched { body, direction: Direction::Request(self.usage.clone()) })
     }
 
     /// Keeps the request open until the body of its response is sent.
-    pub(super) fn respond(self, body: Body) -> Body {
+    pub(super) fn respond(mut self, body: Body) -> Body {
+        lock(&self.usage.0).unanswered -= 1;
+        self.is_answered = true;
         Body::new(Watched { body, direction: Direction::Response { _open: self } })
     }
 }
 
 impl Drop for OpenRequest {
     fn drop(&mut self) {
-        let mut state = lock(&self.0.0);
+        let mut state = lock(&self.usage.0);
         state.open_requests -= 1;
+        state.unanswered -= usize::from(!self.is_answered);
         state.idle_since = Instant::now();
     }
 }

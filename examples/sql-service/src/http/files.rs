@@ -74,7 +74,6 @@ impl Write for Pipe {
 pub(super) async fn backup(
     State(app): State<App>,
     Parameters(options): Parameters<Options>,
-    head: Parts,
     call: Call,
 ) -> Result<Response, Failure> {
     if options.get("fmt") == Some("sql") || options.has("compress") {
@@ -87,8 +86,6 @@ pub(super) async fn backup(
     };
     // After this query, the node has all acknowledged commands.
     client.query(Request::new(Vec::new(), false), options.read(&call)?).await?;
-    // The connection must stay open while the store makes its copy.
-    long_call(&head, &[]).await?;
     let (sender, mut receiver) = mpsc::channel(4);
     tokio::spawn(async move {
         if let Err(error) = app.node().export_store(0, Pipe(sender.clone())).await {
@@ -175,8 +172,6 @@ async fn replicate(
         Some(Outcome::Error(reason)) => Err(refused(reason)),
         _ => Ok(reply),
     };
-    // The connection must stay open while the file is checked.
-    long_call(head, hash).await?;
     // Checks the free disk space of a majority, because the other nodes may have smaller disks. If no majority answers, the check is
     // skipped, and the load's first command reports the problem.
     let needed = path.metadata().map_err(disk_failure)?.len() * LOAD_COPIES;
