@@ -70,6 +70,11 @@ impl Settings {
         &self.access.trusted_origins
     }
 
+    #[cfg(feature = "serve")]
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.config.limits.held_bytes
+    }
+
     /// Starts the node in a task of its own. If the caller drops the future, that task shuts the node down.
     /// The node waits for its cluster only while `wanted` lives.
     pub(crate) fn start(self, wanted: Weak<()>) -> BoxFuture<'static, Result<AnyNode, StartError>> {

@@ -2,20 +2,19 @@
 
 use std::time::Duration;
 
+use axum::body::Bytes;
 use axum::extract::{FromRequest, Request};
-use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, IF_MATCH, IF_NONE_MATCH};
-use axum::http::{HeaderMap, StatusCode, Uri};
-use futures_util::StreamExt;
+use axum::http::header::{CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
+use axum::http::{HeaderMap, Uri};
 use futures_util::future::BoxFuture;
 use lovebird_core::client::BatchKey;
 use lovebird_core::format::record::SEQUENCE_MAX;
-use lovebird_core::ports::access::Rejection;
-use lovebird_core::ports::runtime::{self, Instant};
+use lovebird_core::ports::runtime::Instant;
 use lovebird_core::session::scope::KeyScope;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{Failure, json, parameters};
+use super::{Failure, body, json, parameters};
 use crate::clients::{Key, NAME_BYTES_MAX};
 use crate::{OnceKey, Read};
 
@@ -23,10 +22,6 @@ pub(super) const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 pub(super) const TIMEOUT_MS_DEFAULT: u64 = 5000;
 pub(super) const TIMEOUT_MS_MAX: u64 = crate::limits::TIMEOUT_MAX.as_millis() as u64;
-
-/// If the server closes a connection while the client is still sending, the client may never see the refusal. So the server drops the rest
-/// of a body that is too large, for at most this time.
-const DRAIN_MAX: Duration = Duration::from_secs(1);
 
 /// The usual names for JSON with one value in each line.
 const LINES_TYPES: [&str; 5] = [
@@ -37,18 +32,16 @@ const LINES_TYPES: [&str; 5] = [
     "application/x-jsonlines",
 ];
 
-/// The value of `--body-bytes`.
-#[derive(Clone, Copy)]
-pub(super) struct BodyLimit(pub(super) usize);
-
 /// The spellings of a batch's parameter.
 const KEEP_REPLIES: [&str; 2] = ["keep-replies", "keep_replies"];
 
 /// A request's body, its `Idempotency-Key`, and the parameters that `/commands` and `/queries` take. Make it the last argument of a
 /// handler, and pass it to [`App`](super::App). It refuses any other parameter, unless the handler has [`Parameters`](super::Parameters).
+///
+/// The body counts in the [memory for requests](crate::guide::limits) until the call and its clones are dropped.
 #[derive(Clone, Debug)]
 pub struct Call {
-    body: Vec<u8>,
+    body: Bytes,
     timeout: Duration,
     deadline: Instant,
     read: Read,
@@ -155,7 +148,7 @@ impl Call {
     /// The call for one part of an import. It has a key and a timeout of its own, and no body.
     pub(super) fn part(&self, number: usize) -> Call {
         let call = Call {
-            body: Vec::new(),
+            body: Bytes::new(),
             deadline: Instant::now() + self.timeout,
             key: self.key.clone(),
             target: self.target.clone(),
@@ -178,7 +171,7 @@ impl Call {
             json.sort_all_objects();
             json.to_string().into_bytes()
         });
-        let without = [self.target.as_bytes(), sorted.as_deref().unwrap_or(&self.body)].concat();
+        let without = [self.target.as_bytes(), sorted.as_deref().unwrap_or(self.body())].concat();
         // The two forms differ even if there are no parameters, so one never passes for the other.
         let parameters = serde_json::json!(self.parameters).to_string();
         let with = [parameters.as_bytes(), &without].concat();
@@ -236,7 +229,7 @@ impl Call {
             let bound_parameters = bound_parameters(request.uri());
             let scope = request.extensions().get().copied();
             let has_lines = has_lines(request.headers());
-            let body = body(request).await?;
+            let body = body::read(request).await?;
             let parameters = parameters?;
             let timeout_ms = parameters.timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT);
             if !(1..=TIMEOUT_MS_MAX).contains(&timeout_ms) {
@@ -286,39 +279,6 @@ fn bound_parameters(uri: &Uri) -> Result<Vec<(String, String)>, Failure> {
 fn has_lines(headers: &HeaderMap) -> bool {
     let given = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
     given.is_some_and(|given| LINES_TYPES.iter().any(|name| name.eq_ignore_ascii_case(given.trim())))
-}
-
-async fn body(request: Request) -> Result<Vec<u8>, Failure> {
-    let (head, body) = request.into_parts();
-    let limit = head.extensions.get().map_or(1 << 20, |BodyLimit(bytes)| *bytes);
-    let announced = head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-    let (mut pieces, mut body) = (body.into_data_stream(), Vec::new());
-    while body.len().max(announced.unwrap_or(0)) <= limit {
-        match pieces.next().await {
-            Some(piece) => body.extend_from_slice(
-                &piece.map_err(|error| Failure::invalid(format!("cannot read the body: {error}")))?,
-            ),
-            None if head
-                .headers
-                .get(CONTENT_ENCODING)
-                .is_some_and(|name| ["gzip", "deflate", "br", "zstd"].iter().any(|of| name == of)) =>
-            {
-                return Err(Failure::new(
-                    StatusCode::UNSUPPORTED_MEDIA_TYPE,
-                    "the body is compressed: send it as it is",
-                ));
-            }
-            None => return Ok(body),
-        }
-    }
-    if !body.is_empty() || !head.headers.contains_key(EXPECT) {
-        let _ = runtime::timeout(DRAIN_MAX, async { while let Some(Ok(_)) = pieces.next().await {} }).await;
-    }
-    Err(Failure::refusal(
-        StatusCode::PAYLOAD_TOO_LARGE,
-        Rejection::Malformed,
-        format!("the body is too large: at most {limit} bytes are allowed"),
-    ))
 }
 
 /// Reads a plain key, or a name and its number. The error says what was expected.

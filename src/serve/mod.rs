@@ -40,6 +40,8 @@ mod usage;
 mod failing_connections;
 mod access;
 mod origins;
+mod budget;
+mod body;
 mod call;
 mod app;
 mod json;

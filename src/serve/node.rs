@@ -15,6 +15,7 @@ use tokio::task::JoinHandle;
 
 use super::access::Access;
 use super::app::Common;
+use super::body::Bodies;
 use super::flags::NodeFlags;
 use super::listener::{Listener, Visitor};
 use super::signals::{reload_on_hangup, shutdown_signal, survive_other_signals};
@@ -52,6 +53,7 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
     let builder = server.finish(builder);
     let (tls, rules) = builder.checked_access()?;
     let pages = web_pages(builder.settings.trusted_origins(), &flags)?;
+    let bodies = Bodies::new(flags.body_bytes as usize, builder.settings.held_bytes());
     tls.clone().map(reload_on_hangup).transpose()?;
     let port = server.kafka_port().retentions(|name| builder.kept_history(name));
     let kafka = flags.kafka.bind(port, tls.clone(), rules.clone()).await?;
@@ -123,7 +125,7 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
     }
     #[cfg(feature = "schemas")]
     let (router, access) = super::openapi::publish(document, router, access);
-    let router = routes::guarded(router, batches, access, flags.body_bytes as usize);
+    let router = routes::guarded(router, batches, access, bodies);
     Ok(handle
         .run(stop_request, |closing| serve(listener, router, closing))
         .await

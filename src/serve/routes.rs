@@ -11,7 +11,8 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, post};
 
 use super::access::Access;
-use super::call::{BodyLimit, IDEMPOTENCY_KEY};
+use super::body::Bodies;
+use super::call::IDEMPOTENCY_KEY;
 use super::failing_connections::{Intent, Turns};
 use super::listener::Visitor;
 use super::{App, Call, Failure, json};
@@ -34,7 +35,7 @@ pub(super) fn guarded(
     router: Router,
     batches: Vec<(String, MethodRouter)>,
     access: Access,
-    body_bytes: usize,
+    bodies: Bodies,
 ) -> Router {
     // A path that the program has opened to readers or to probes must not let them write.
     let is_opened = |path: &str| access.query_paths.contains(&path) || access.probe_paths.contains(&path);
@@ -47,12 +48,14 @@ pub(super) fn guarded(
             "beside its own routes, this server has POST /commands, /batch and /queries, and GET /events, /status, /metrics, /health and /ready"
         }
     };
+    let body_bytes = bodies.bytes_max;
+    let bodies = Arc::new(bodies);
     let access = Arc::new(access);
     let turns = Arc::new(Turns::new());
     let guard = move |ConnectInfo(visitor): ConnectInfo<Visitor>, mut request: Request, next: Next| {
         let open = visitor.usage.open_request();
         let checked = access.check(&visitor, &mut request);
-        request.extensions_mut().insert(BodyLimit(body_bytes));
+        request.extensions_mut().insert(bodies.clone());
         let turns = turns.clone();
         let intent = Intent::of(&request);
         let may_be_retry = intent == Intent::Write && request.headers().contains_key(IDEMPOTENCY_KEY);

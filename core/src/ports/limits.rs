@@ -17,6 +17,8 @@ pub struct Limits {
     /// size of your largest command or reply. Otherwise such a command may always time out.
     ///
     /// This limit does not include bytes that the node has received but not read: up to 32 MiB for each connection.
+    ///
+    /// The built-in server has the same number of bytes again for its HTTP requests.
     pub held_bytes: usize,
 }
 
