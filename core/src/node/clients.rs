@@ -113,6 +113,8 @@ impl OwnClients {
             is_draining: self.is_draining.clone(),
         });
         let mut clients = lock(&self.names);
+        // The clients of each name follow the directory in a copy of their own, and the directory grows with each deleted name.
+        clients.retain(|_, of_name| of_name.check_exists().is_ok());
         match first.stop.get() {
             Some(reason) => Err(stopped(reason)),
             None => Ok(clients.entry(name.to_owned()).or_insert(connected).clone()),

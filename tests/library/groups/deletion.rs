@@ -129,6 +129,24 @@ async fn clients_and_subscribers_get_a_final_error_quickly() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
+async fn a_node_drops_its_clients_of_a_deleted_name() {
+    let cluster = with_old(3).in_place().await;
+    create(&cluster, "new").await.unwrap();
+    let old = cluster.node(1).groups::<Counts>(OLD).await.unwrap();
+    old.group(0).propose(count("a")).await.unwrap();
+    delete(&cluster).await;
+    until_erased(&cluster).await;
+    let has_latest = || old.directory().is_deleted(OLD) && old.directory().index == cluster.directory().index;
+    cluster.until("the client has the latest directory", has_latest).await;
+    let copy = Arc::downgrade(&old.directory());
+    drop(old);
+
+    cluster.node(1).groups::<Counts>("new").await.unwrap();
+    cluster.until("the client's copy of the directory is freed", || copy.strong_count() == 0).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_node_that_missed_the_deletion_starts_without_the_definition_once_a_member_confirms_it() {
     let mut cluster = with_old(3).in_place().await;
     write_to_all(&cluster.groups(OLD).await, 1).await;
