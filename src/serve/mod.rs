@@ -410,6 +410,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 fn block_on(name: &str, level: tracing::Level, work: LocalBoxFuture<'_, Outcome>) -> ExitCode {
+    lovebird_transport::raise_files_max();
     let _output = output::Guard::start();
     logging::start_logging(level);
     match tokio::runtime::Runtime::new().map_err(Into::into).and_then(|runtime| {

@@ -71,6 +71,8 @@ pub fn main() -> ExitCode {
     }
     let args = Args::parse();
     variables::check().unwrap_or_else(|error| error.exit());
+    // A backup or an import may have a file open for each group.
+    lovebird_transport::raise_files_max();
     let format = args.options.format();
     let done = match args.command {
         Command::Online(Online::Repair(Repair { data: Some(data), .. })) => {

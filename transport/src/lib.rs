@@ -105,7 +105,7 @@ pub use grpc::shared_port::web_server::WebServer;
 #[cfg(all(feature = "shared-port", not(madsim)))]
 pub use grpc::shared_port::{ConnectionInfo, PortReservation, SharedPort};
 #[cfg(not(madsim))]
-pub use grpc::{GrpcTransport, files_max, serve};
+pub use grpc::{GrpcTransport, files_max, raise_files_max, serve};
 pub use memory::{Conditions, Delivery, Envelope, Host, MemoryNetwork, MemoryTransport};
 #[cfg(not(madsim))]
 pub use tls::{Identities, Security, Tls, TlsError, certificate_uri};

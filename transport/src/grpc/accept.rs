@@ -129,3 +129,26 @@ pub fn files_max() -> usize {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     limit.and_then(|files| usize::try_from(files).ok()).unwrap_or(usize::MAX)
 }
+
+/// Raises [`files_max`] as far as the hard limit allows. Only a program may call this, because the limit belongs to the whole process.
+pub fn raise_files_max() {
+    #[cfg(unix)]
+    {
+        use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+        // A hard limit may be infinite, but the systems have bounds of their own. These are the usual ones of Linux and of macOS.
+        const BOUNDS: [u64; 2] = [1 << 20, 10_240];
+
+        let limit = getrlimit(Resource::Nofile);
+        for bound in BOUNDS {
+            let wanted = limit.maximum.map_or(bound, |hard| hard.min(bound));
+            let is_enough = limit.current.is_none_or(|soft| soft >= wanted);
+            if is_enough
+                || setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum: limit.maximum })
+                    .is_ok()
+            {
+                break;
+            }
+        }
+    }
+}

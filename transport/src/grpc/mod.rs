@@ -19,6 +19,6 @@ mod status;
 mod tests;
 
 #[doc(hidden)]
-pub use accept::files_max;
+pub use accept::{files_max, raise_files_max};
 pub use client::GrpcTransport;
 pub use server::serve;
