@@ -233,6 +233,7 @@ impl Host {
         if let Some(files) = self.platform.open_files_max() {
             let definitions = parts.hosting.as_ref().map_or(&[][..], |hosting| &hosting.definitions);
             config.history_log_bytes = log_limit::history_bytes_max(files, config.keep, &feeds, definitions);
+            config.file_limit = Some(files as u64);
         }
 
         let node = AnyNode::open_erased((program.make)(), parts, config).await?;

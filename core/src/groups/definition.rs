@@ -44,6 +44,8 @@ pub struct GroupDefinition {
     #[doc(hidden)]
     pub library: Option<LibraryGroup>,
     pub(super) model: Model,
+    /// The most files that one replica has open.
+    pub(super) open_files: u64,
     pub(super) make: MakeForGroup,
     pub(super) make_for_replay: MakeForGroup,
 }
@@ -71,7 +73,8 @@ impl GroupDefinition {
     ) -> Self {
         let make = UserValue::new(make);
         let make: MakeForGroup = Arc::new(move |group: &Group| make(group).erase());
-        GroupDefinition::erased(name.into(), count, S::MODEL, make.clone(), make)
+        let erased = GroupDefinition::erased(name.into(), count, S::MODEL, make.clone(), make);
+        GroupDefinition { open_files: S::OPEN_FILES, ..erased }
     }
 
     /// Like [`GroupDefinition::new`], for a service whose types are erased. The services of replays come from a
@@ -92,6 +95,7 @@ impl GroupDefinition {
             retention: None,
             library: None,
             model,
+            open_files: 0,
             make,
             make_for_replay,
         }

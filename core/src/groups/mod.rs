@@ -20,6 +20,7 @@
 //! | `revival` | the same node, or the leader of group 0 | lets a group that has lost its majority continue from its best replica |
 //! | `survey` | each node | checks all replicas regularly, for their leaders' duties, the limits and the metrics |
 //! | `budgets` | each node | limits the log and the audit's memory of all groups together |
+//! | `open_files` | the node that creates a name | refuses a name whose stores would not fit the nodes' limits on open files |
 //! | `readiness` | each node | decides when the node's groups have caught up after its start |
 //!
 //! # How a group moves
@@ -65,6 +66,7 @@ mod deletion;
 mod revival;
 mod survey;
 mod budgets;
+mod open_files;
 mod readiness;
 
 use std::collections::BTreeSet;
@@ -165,6 +167,8 @@ pub(crate) struct Groups {
     founding_wait: Mutex<FoundingWait>,
     /// Held from reading the limits of a name until their change is committed.
     changing_limits: tokio::sync::Mutex<()>,
+    /// Held from counting the open files of a new name until that name is committed.
+    admitting: tokio::sync::Mutex<()>,
     tasks: Tasks,
 }
 
@@ -214,6 +218,7 @@ impl Groups {
             are_ready,
             founding_wait: Mutex::new(if holds_none { FoundingWait::NotBegun } else { FoundingWait::Over }),
             changing_limits: tokio::sync::Mutex::default(),
+            admitting: tokio::sync::Mutex::default(),
             tasks: Tasks::default(),
         });
         if let Some(contradiction) = groups.reason_not_to_start().await {

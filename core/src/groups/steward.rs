@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::agreement::all_agree;
-use super::directory::{Command, DirectoryMachine};
+use super::directory::{Choice, Command, DirectoryMachine};
 use super::leading::wanted;
 use super::planner::{Availability, Leaders, Planner};
 use super::{GroupDefinition, Groups};
@@ -290,7 +290,7 @@ impl Groups {
         Some(Command::Members { version, nodes: disks.into_iter().map(node).collect() })
     }
 
-    /// Creates a name, if all nodes have its state machine.
+    /// Creates a name, if all nodes have its state machine, and room for its open files.
     pub(super) async fn create(
         &self,
         directory: &Directory,
@@ -331,14 +331,25 @@ impl Groups {
                 defined.count
             )));
         }
+        let choices = self.choose_nodes(directory, count, replicas).await?;
+        let _admitting = self.admit_files(name, machine, &choices).await?;
+        let (name, machine) = (name.to_owned(), machine.to_owned());
+        self.propose(Command::Create { name, machine, model, replicas, limits, choices }).await
+    }
+
+    /// Chooses the nodes for each group of a new name.
+    pub(super) async fn choose_nodes(
+        &self,
+        directory: &Directory,
+        count: u32,
+        replicas: Option<u32>,
+    ) -> Result<Vec<Choice>, Refusal> {
         if wanted(directory, DIRECTORY_GROUP).is_none() {
             return Err(Refusal::temporary("the directory does not know the nodes yet"));
         }
         self.learn_zones().await;
         self.learn_preferences().await;
         let first = directory.next_group();
-        let choices = Planner::new(directory, &self.availability(directory)).place(first, count, replicas);
-        let (name, machine) = (name.to_owned(), machine.to_owned());
-        self.propose(Command::Create { name, machine, model, replicas, limits, choices }).await
+        Ok(Planner::new(directory, &self.availability(directory)).place(first, count, replicas))
     }
 }

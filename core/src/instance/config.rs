@@ -111,6 +111,9 @@ pub struct Config {
     /// The history of one group never has more bytes of log than this, whatever `keep` says. `lovebird::NodeBuilder` sets it, because each
     /// file of the log stays open.
     pub history_log_bytes: u64,
+    /// The number of files that the process may open. `lovebird::NodeBuilder` sets it. A node on a simulated disk has no limit.
+    #[doc(hidden)]
+    pub file_limit: Option<u64>,
     /// Limits on the replays that compute past states.
     pub replays: ReplayLimits,
     /// What the node does about replicas that differ.
@@ -204,6 +207,7 @@ impl Default for Config {
             move_bytes_per_second: 64 << 20,
             keep: None,
             history_log_bytes: u64::MAX,
+            file_limit: None,
             replays: ReplayLimits::default(),
             audit: Audit::default(),
             audit_states_every: None,

@@ -151,6 +151,22 @@ impl Handler {
         Ok(self.groups.upgrade().and_then(|groups| groups.lasting_settings(&name)))
     }
 
+    async fn file_limit(&self, _: Route) -> TransportResult<Option<u64>> {
+        Ok(self.groups.upgrade().and_then(|groups| groups.file_limit()))
+    }
+
+    async fn check_open_files(
+        &self,
+        _: GroupId,
+        machine: String,
+        count: u32,
+        replicas: Option<u32>,
+    ) -> TransportResult<Result<(), Refusal>> {
+        self.running()?;
+        let groups = self.groups.upgrade().ok_or_else(|| lacking(NO_GROUPS))?;
+        Ok(groups.check_open_files(&machine, count, replicas).await)
+    }
+
     async fn link_cursor(&self, _: GroupId, link: LinkId) -> TransportResult<LinkCursor> {
         self.running()?;
         self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::refusal)?;

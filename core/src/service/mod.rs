@@ -75,6 +75,10 @@ pub trait Service: Send + 'static {
     #[doc(hidden)]
     const IS_ON_DISK: bool = false;
 
+    /// The most files that a replica has open beside the log, which all groups share.
+    #[doc(hidden)]
+    const OPEN_FILES: u64 = 0;
+
     /// The first version that is self-describing.
     #[doc(hidden)]
     const DESCRIBED_SINCE: Option<u32> = None;
@@ -140,6 +144,7 @@ impl<S: Service> Service for OfBuild<S> {
 
     const MODEL: Model = S::MODEL;
     const IS_ON_DISK: bool = S::IS_ON_DISK;
+    const OPEN_FILES: u64 = S::OPEN_FILES;
     const PROPOSAL_VERSION_MAX: u32 = S::PROPOSAL_VERSION_MAX;
     const DESCRIBED_SINCE: Option<u32> = S::DESCRIBED_SINCE;
 

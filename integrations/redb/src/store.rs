@@ -113,6 +113,8 @@ impl Store for RedbStore {
     type View = View;
 
     const FORMAT: &'static str = "redb";
+    /// The pages, their lock, their checksums and the record, and as many again for a store that replaces this one.
+    const OPEN_FILES: u64 = 8;
     const OPENS_ON_ANY_DISK: bool = true;
 
     fn open(folder: &Path) -> io::Result<Self> {

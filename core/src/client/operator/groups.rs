@@ -44,6 +44,22 @@ impl Operator {
         self.insist(|node| calls::delete_groups(node, 0, name.to_owned())).await
     }
 
+    /// Checks that the nodes may open enough files for `count` further groups of the state machine `machine`. Changes and reserves nothing.
+    ///
+    /// [`Arrangement::Create`] makes the same check. Call this first if your program records a name elsewhere before it creates it.
+    ///
+    /// # Errors
+    /// - [`OperatorError::Refused`]: the groups would not fit. The text names the node, and the limit that it needs.
+    /// - [`OperatorError::Unavailable`]: timed out.
+    pub async fn check_open_files(
+        &self,
+        machine: &str,
+        count: u32,
+        replicas: Option<u32>,
+    ) -> Result<(), OperatorError> {
+        self.insist(|node| calls::check_open_files(node, 0, machine.to_owned(), count, replicas)).await
+    }
+
     /// Changes some limits of a name, and keeps the others. The results are those of [`Operator::arrange`].
     #[doc(hidden)]
     pub async fn change_limits(&self, name: &str, change: LimitChange) -> Result<u64, OperatorError> {

@@ -178,6 +178,12 @@ macro_rules! table_of_calls {
                 /// The number of groups and of replicas, and the model, with which a member's program defines a name.
                 definition(route: Route, name: String) -> Reply<Option<(u32, Option<u32>, Model)>>,
                     Replicate, REPEATABLE, "definition";
+                /// The number of files that a member may open. The caller also goes on without an answer, as from release 0.2.4.
+                file_limit(route: Route) -> Reply<Option<u64>>,
+                    Replicate, REPEATABLE, "file limit";
+                /// Refuses if the stores of so many new groups would not fit the nodes' limits on open files. Changes nothing.
+                check_open_files(first: GroupId, machine: String, count: u32, replicas: Option<u32>) -> Reply<Result<(), Refusal>>,
+                    ChangeMembers, REPEATABLE, "check open files";
                 /// An encoded entry from any log of the member's node, if it has a good copy.
                 lend_entry(route: Route, group: GroupId, raft_index: u64) -> Reply<Option<Bytes>>,
                     Replicate, REPEATABLE, "lend entry";

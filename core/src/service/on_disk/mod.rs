@@ -202,6 +202,7 @@ impl<S: DiskStateMachine> Service for OnDisk<S> {
 
     const MODEL: Model = Model::StateMachine;
     const IS_ON_DISK: bool = true;
+    const OPEN_FILES: u64 = <S::Store as Store>::OPEN_FILES;
     const PROPOSAL_VERSION_MAX: u32 = S::VERSION;
     const DESCRIBED_SINCE: Option<u32> = match S::ENCODING {
         Encoding::Bincode => None,

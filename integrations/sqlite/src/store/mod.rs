@@ -60,7 +60,7 @@ const SCRUBBED_PAGES: u64 = 256;
 /// - **Versions.** Plans, messages and counts of steps depend on SQLite's version. Build all nodes from the same `Cargo.lock`.
 /// - **Images** are ordinary database files, with the extra table `lovebird_notes`. An export needs room for a copy of the database.
 /// - **Memory.** The writer caches 4 MiB of pages, and each reader 512 KiB. Large sorts use temporary files in the store's folder.
-/// - **Open files.** A store has 11, and 2 more for each further view at the same time. With many groups, allow 25 for each in `ulimit -n`.
+/// - **Open files.** A store has 11, and 2 more for each further view at the same time. A node sets 25 aside for each shard.
 /// - **Disk.** The file reuses free pages, but never shrinks. Its write-ahead log grows while a view is open. If overlapping views drive
 ///   that log beyond 256 MiB, the writer waits up to two seconds for them. If the log also exceeds the database file,
 ///   their queries are interrupted.
