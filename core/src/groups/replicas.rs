@@ -20,7 +20,7 @@ use tokio::sync::{Semaphore, oneshot};
 use super::directory::{DirectoryMachine, LocalDirectory};
 use super::hosted::{Hosted, NewReplica, SharedParts, damage_subject};
 use super::sleep::Founding;
-use super::{Group, GroupDefinition, deletion};
+use super::{Group, GroupDefinition, deletion, open_files};
 use crate::collections::{CollectMap, SmallMap};
 use crate::error::{StartError, Stopped};
 use crate::format::directory::{DIRECTORY_GROUP, Directory, Name, Placement};
@@ -41,6 +41,11 @@ const GROUPS_AT_ONCE: usize = 32;
 
 /// A node that shuts down waits this long for the state machines of its further groups.
 const END_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The subject of the alarm for the replicas whose files do not fit, and what their callers are told.
+const FILES_ALARM: &str = "open files";
+const LACKS_FILES: &str =
+    "this node's replica is closed, because the node may open too few files: raise its `ulimit -n`";
 
 /// The replicas of a node's further groups.
 pub(crate) struct Replicas {
@@ -71,6 +76,10 @@ struct Slot {
     opening: Option<Task>,
     /// `None` while the replica opens. The error is a sentence for callers.
     opened: Option<Result<Arc<Hosted>, String>>,
+    /// The replica's part of the [budget](open_files::budget) for open files.
+    files: u64,
+    /// Whether the replica stays closed until that budget has room for it.
+    lacks_files: bool,
 }
 
 impl Replicas {
@@ -291,7 +300,9 @@ impl Replicas {
         lock(&self.parts.not_running.damaged).remove(&group);
     }
 
-    /// Begins to open all listed replicas that are not open yet, and whose name the directory knows.
+    /// Begins to open all listed replicas that are not open yet, whose name the directory knows, and whose files fit.
+    ///
+    /// The oldest groups come first. So nodes with the same groups and the same limit open the same ones, which then have a majority.
     fn open_listed(
         self: &Arc<Self>,
         directory: &Arc<Directory>,
@@ -301,11 +312,28 @@ impl Replicas {
         let listed = self.parts.metadata.get().replicas.clone();
         let mut state = lock(&self.named);
         state.repairs.retain(|group, _| !repairs.contains_key(group));
+        // A replica that has left may have made room for those that lacked files.
+        let lacked: BTreeSet<GroupId> =
+            state.slots.iter().filter(|(_, slot)| slot.lacks_files).map(|(group, _)| *group).collect();
+        state.slots.retain(|_, slot| !slot.lacks_files);
+        let budget = self.parts.config.file_limit.map_or(u64::MAX, open_files::budget);
+        let mut used_files: u64 = state.slots.values().map(|slot| slot.files).sum();
+        let mut missing_files = 0;
+        let mut lacking = Vec::new();
         for (group, incarnation) in listed {
             if state.is_closed || state.slots.contains_key(&group) || state.skipped.contains(&group) {
                 continue;
             }
             let Some((text, name)) = directory.name_of(group) else { continue };
+            let files = open_files::files_of(&self.definitions, &name.machine);
+            if used_files + files > budget {
+                let opened = Some(Err(LACKS_FILES.to_owned()));
+                state.slots.insert(group, Slot { opening: None, opened, files: 0, lacks_files: true });
+                missing_files += files;
+                lacking.push(group);
+                continue;
+            }
+            used_files += files;
             let quota = state.quotas.entry(text.clone()).or_insert_with(|| self.new_quota(text, name));
             let (id, door) = (
                 RaftId::new(self.parts.first.identity.id.node, incarnation),
@@ -326,8 +354,32 @@ impl Replicas {
                     opening.await;
                 }
             });
-            state.slots.insert(group, Slot { opening: Some(opening), opened: None });
+            state
+                .slots
+                .insert(group, Slot { opening: Some(opening), opened: None, files, lacks_files: false });
         }
+        drop(state);
+        // Such a replica counts as one that has failed to open. So nothing waits for it, and its node goes on.
+        for group in lacking.iter().filter(|group| !lacked.contains(*group)) {
+            self.parts.not_running.fail(*group);
+            self.parts.first.history.node.migrations.note_opened(*group);
+        }
+        self.report_lacking(directory, &lacking, used_files + missing_files);
+    }
+
+    /// Raises an alarm while any replica is closed for a lack of files. All replicas together need `needed_files`.
+    fn report_lacking(&self, directory: &Directory, lacking: &[GroupId], needed_files: u64) {
+        let telemetry = self.parts.first.replica.telemetry();
+        let Some((first, limit)) = lacking.first().zip(self.parts.config.file_limit) else {
+            return telemetry.end_alarm(FILES_ALARM);
+        };
+        let text = format!(
+            "shards stay closed on this node ({} in all, from {} on), because {}",
+            lacking.len(),
+            directory.label(*first),
+            open_files::shortage(self.parts.first.identity.id.node, limit, needed_files)
+        );
+        telemetry.raise_alarm(FILES_ALARM, text, Duration::MAX);
     }
 
     fn new_quota(&self, text: &str, name: &Name) -> Arc<NameQuota> {
