@@ -59,6 +59,8 @@ struct Shared {
     /// The number of nodes that hold each shard of a new log. `None` stands for all.
     replicas: Option<u32>,
     schemas: schema::Cache,
+    /// Held from the check of a table's open files until its shards exist, so that the next check counts them.
+    creating_table: tokio::sync::Mutex<()>,
 }
 
 pub fn main() -> ExitCode {
@@ -85,6 +87,7 @@ fn server(command_line: &CommandLine, flags: Flags) -> Result<Server<Catalog>, B
         has_tenants: flags.tenant_secret_file.is_some(),
         replicas: command_line.replicas(),
         schemas: schema::Cache::default(),
+        creating_table: tokio::sync::Mutex::default(),
     });
     let topics = LiveTopics::loading();
     let feeds = LiveFeeds::new();

@@ -11,10 +11,21 @@ use lovebird::serve::axum::http::StatusCode;
 use lovebird::shards::{Arrangement, GroupLimits};
 use lovebird::{Node, Read};
 
-use crate::catalog::{Catalog, Command, LogId};
+use crate::catalog::{Catalog, Command, Kind, LogId};
 
 /// The time limit for creating or deleting a log's shards, and for new shards to get their leaders.
 pub const CHANGE_TIME: Duration = Duration::from_secs(20);
+
+/// Refuses a log whose shards would need more open files than a node has left. This must come before the log enters the catalog.
+pub async fn check_fit(
+    node: &Node<Catalog>,
+    kind: Kind,
+    count: u32,
+    replicas: Option<u32>,
+) -> Result<(), Failure> {
+    let operator = node.operator().with_timeout(CHANGE_TIME);
+    operator.check_open_files(kind.noun(), count, replicas).await.map_err(failure_of)
+}
 
 pub async fn create(
     node: &Node<Catalog>,

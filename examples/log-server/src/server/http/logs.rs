@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::task::block_in_place;
 
 use super::{Named, read};
-use crate::catalog::{Catalog, Command, Kind, Limits, Log, Refusal};
+use crate::catalog::{Catalog, Command, Kind, Limits, Log, Refusal, SHARDS_MAX};
 use crate::server::{Shared, schema, shards};
 
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -42,13 +42,27 @@ pub async fn put(named: Named, call: Call) -> Result<(StatusCode, Json<Value>), 
     let node = named.app.node();
     let catalog = node.client().with_timeout(call.time_left());
 
+    // A topic has no files of its own, so it need not wait for its turn.
+    let turn = match named.kind {
+        Kind::Table => Some(named.shared.creating_table.lock().await),
+        Kind::Topic => None,
+    };
     let mut status = StatusCode::OK;
     if named.find(&call).await?.is_none() {
+        let count = settings.shards.unwrap_or(1);
+        // The catalog refuses any other number.
+        if (1..=SHARDS_MAX).contains(&count)
+            && let Err(failure) = shards::check_fit(node, named.kind, count, named.shared.replicas).await
+            // Another node may have created this very log meanwhile.
+            && named.find(&call).await?.is_none()
+        {
+            return Err(failure);
+        }
         let usual = if named.kind == Kind::Table { TABLE_RETENTION } else { Limits::default() };
         let create = Command::Create {
             kind: named.kind,
             name: named.name.clone(),
-            shards: settings.shards.unwrap_or(1),
+            shards: count,
             retention: settings.retention.unwrap_or(usual),
             schema: schema.clone(),
         };
@@ -65,17 +79,22 @@ pub async fn put(named: Named, call: Call) -> Result<(StatusCode, Json<Value>), 
         log = named.find(&call).await?.ok_or(Refusal::Outdated)?;
     }
 
-    match until_writable(&named, &log).await {
+    // A repeated request thus also completes a creation that has timed out.
+    let created = shards::create(node, &log.id, log.shards, named.shared.replicas).await;
+    drop(turn);
+    let writable = match created {
+        Ok(()) => until_writable(&named, &log).await,
+        Err(failure) => Err(failure),
+    };
+    match writable {
         Ok(()) => Ok((status, Json(describe(&log)?))),
         Err(_) if shards::are_deleted(node, &log.id) => Err(Refusal::Outdated.into()),
         Err(failure) => Err(failure),
     }
 }
 
-/// Creates the log's shards and waits until each answers, so that the caller can write at once. A repeated request thus also completes a
-/// creation that has timed out.
+/// Waits until each of the log's shards answers, so that the caller can write at once.
 async fn until_writable(named: &Named, log: &Log) -> Result<(), Failure> {
-    shards::create(named.app.node(), &log.id, log.shards, named.shared.replicas).await?;
     let ends = (0..log.shards).map(|shard| read::last_index(named, log, shard, shards::CHANGE_TIME));
     try_join_all(ends).await.map(drop).map_err(|_| {
         let text = "the settings are stored, but not all shards answer yet: repeat the request, or see `lovebird groups`";
