@@ -1,0 +1,96 @@
+"""Tables under a low limit on open files. A table has four shards here, and so needs 100 files."""
+
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+
+from harness.processes import run
+
+from .cluster import LogServers, lines
+
+
+def limit_to(cluster, soft, hard):
+    """Takes effect at the next start of each node."""
+    cluster.wrapper = ["prlimit", f"--nofile={soft}:{hard}"]
+
+
+def put_table(cluster, name, node=1):
+    return cluster.ask(f"/tables/{name}?timeout_ms=50000", {"shards": 4}, method="PUT", node=node)
+
+
+class OpenFiles(unittest.TestCase):
+    def assert_tables(self, cluster, names):
+        self.assertEqual([it["name"] for it in cluster.call("/tables")["tables"]], names)
+
+    def test_tables_are_refused_beyond_the_hard_limit(self):
+        cluster = self.enterContext(LogServers())
+        limit_to(cluster, 128, 1024)
+        cluster.start().ready()
+        for process in cluster.processes.values():
+            self.assertRegex(process.proc("limits").read_text(), r"Max open files +1024 +1024")
+
+        names = [f"t{number:02}" for number in range(23)]
+        with ThreadPoolExecutor(4) as threads:
+            replies = dict(zip(names, threads.map(lambda name: put_table(cluster, name), names), strict=True))
+        made = [name for name, reply in replies.items() if reply.status in (200, 201)]
+        self.assertEqual(len(made), 8, replies)
+        refused = [name for name in names if name not in made]
+        for name in refused:
+            self.assertEqual(replies[name].status, 409, replies[name])
+            self.assertIn("at least 1125 (`ulimit -n`", replies[name].json()["error"])
+        self.assert_tables(cluster, made)
+
+        # What needs no further file still works.
+        self.assertEqual(put_table(cluster, made[0], node=2).status, 200)
+        cluster.create("/topics/orders", shards=4)
+        cluster.append("/topics/orders", lines([("k", 1)]))
+
+        cluster.call(f"/tables/{made[0]}", method="DELETE")
+        self.assertEqual(put_table(cluster, refused[0]).json()["generation"], 1)
+        cluster.append(f"/tables/{refused[0]}", lines([("k", 1)]))
+
+    def test_the_node_with_the_lowest_limit_decides_also_for_an_operator(self):
+        cluster = self.enterContext(LogServers())
+        cluster.start(1, 2)
+        limit_to(cluster, 256, 256)
+        cluster.start(3).ready()
+        self.assertIn(put_table(cluster, "first").status, (200, 201))
+        cluster.append("/tables/first", lines([("k", 1)]))
+
+        reply = put_table(cluster, "second")
+        self.assertEqual(reply.status, 409, reply)
+        self.assertIn("node 3 needs 200 open files", reply.json()["error"])
+        create = cluster.tool_command("groups", "create", "second", "--machine=table", "--count=4", nodes=[1])
+        self.assertIn("node 3 needs 200 open files", run(*create, fails=True))
+        self.assert_tables(cluster, ["first"])
+
+    def test_nodes_start_with_more_tables_than_fit(self):
+        cluster = self.enterContext(LogServers()).start().ready()
+        names = [f"t{number}" for number in range(6)]
+        for name in names:
+            cluster.create(f"/tables/{name}", shards=4)
+            cluster.append(f"/tables/{name}", lines([("k", name)]))
+        cluster.create("/topics/orders")
+
+        def assert_served(name):
+            self.assertEqual(cluster.call(f"/tables/{name}/rows/k")["value"], name)
+
+        # The 24 stores have 264 files even when they are idle. Only one table fits now.
+        cluster.kill()
+        limit_to(cluster, 256, 256)
+        cluster.start().ready()
+        for log in map(cluster.log, cluster.nodes):
+            cluster.until("the node says why", lambda log=log: "(20 in all, from t1.1/0 on)" in log.read_text())
+            self.assertIn("at least 750 (`ulimit -n`", log.read_text())
+        cluster.append("/topics/orders", lines([("k", 1)]))
+        assert_served("t0")
+
+        # A closed table can be deleted, and an open one leaves its files to the next.
+        cluster.call("/tables/t1", method="DELETE")
+        cluster.call("/tables/t0", method="DELETE")
+        assert_served("t2")
+
+        cluster.kill()
+        limit_to(cluster, 500, 500)
+        cluster.start().ready()
+        for name in names[2:]:
+            assert_served(name)
