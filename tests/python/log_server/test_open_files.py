@@ -78,8 +78,9 @@ class OpenFiles(unittest.TestCase):
         cluster.kill()
         limit_to(cluster, 256, 256)
         cluster.start().ready()
+        closed = "(20 in all, from t1.1/0 on)"
         for log in map(cluster.log, cluster.nodes):
-            cluster.until("the node says why", lambda log=log: "(20 in all, from t1.1/0 on)" in log.read_text())
+            cluster.until("the node says why", lambda log=log: closed in log.read_text())
             self.assertIn("at least 750 (`ulimit -n`", log.read_text())
         cluster.append("/topics/orders", lines([("k", 1)]))
         assert_served("t0")
