@@ -84,7 +84,7 @@ impl Groups {
             has_directory,
             takes_leaders: self.are_ready.load(Ordering::Relaxed)
                 && first.membership().is_majority(|disk| self.parts.liveness.is_node_up(disk))
-                && !self.replicas.is_leaving.load(Ordering::SeqCst),
+                && !self.first().peers.departure.is_leaving(),
             machines: self.definitions.keys().cloned().chain([CAN_DELETE.to_owned()]).collect(),
             stopped: self.parts.not_running.list(),
             declined: lock(&self.declined).clone(),

@@ -9,7 +9,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -55,8 +54,6 @@ pub(crate) struct Replicas {
     pub(super) directory: Arc<Hosted>,
     /// The replicas of the groups that have a name.
     named: Mutex<State>,
-    /// Whether the node is shutting down, and wants no more leaderships.
-    pub(super) is_leaving: AtomicBool,
 }
 
 #[derive(Default)]
@@ -98,8 +95,7 @@ impl Replicas {
         local: Arc<LocalDirectory>,
         directory: Arc<Hosted>,
     ) -> Self {
-        let (named, is_leaving) = Default::default();
-        Replicas { parts, definitions, local, directory, named, is_leaving }
+        Replicas { parts, definitions, local, directory, named: Mutex::default() }
     }
 
     /// The replica of a group, or the reason why there is none.
@@ -148,7 +144,6 @@ impl Replicas {
     /// Hands over all groups that this node leads, before it shuts down. Gives up after a few seconds.
     pub(crate) async fn hand_over_all(&self) {
         // The pulses tell the other nodes not to hand these groups back.
-        self.is_leaving.store(true, Ordering::SeqCst);
         self.parts.not_running.changes.raise();
         let led =
             self.all().into_iter().map(|hosted| hosted.instance.clone()).filter(|instance| instance.leads());

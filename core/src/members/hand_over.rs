@@ -3,8 +3,9 @@
 //! When a transfer begins, openraft refuses every proposal until there is a new leader. openraft begins the transfer even if the successor
 //! lacks most of the log. So the leader prepares the transfer:
 //!
-//! 1. The leader waits until the successor holds nearly the whole log, and has applied these entries. A new leader cannot serve clients
-//!    before it has applied everything.
+//! 1. The leader asks the voters, and takes the best one that is not about to stop. It waits until this successor keeps up: the successor
+//!    holds and has applied all entries but those of about the last round trip. A new leader cannot serve clients before it has applied
+//!    everything. If the successor does not get there, the leader takes the next one.
 //! 2. The leader pauses its proposals until the successor holds all entries that were already proposed. New commands stay in the queue.
 //! 3. The leader begins the transfer, and the successor stands for election at once. After the transfer, the old leader is a follower. Like
 //!    every follower, it forwards its waiting commands to the new leader (Ongaro's thesis, section 3.10).
@@ -16,6 +17,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::future::join;
+use futures_util::stream::FuturesUnordered;
 use tokio::sync::Notify;
 
 use super::catch_up::{LearnerProgress, Rounds};
@@ -25,9 +29,9 @@ use crate::peers::Peers;
 use crate::peers::preference::Preference;
 use crate::peers::shortage::Shortage;
 use crate::ports::log_store::LogStore;
-use crate::ports::runtime::{self, Instant, join_all, lock};
+use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::refusal::Refusal;
-use crate::ports::transport::{Confirm, HandOverReply, HandOverRequest, Role, Standing};
+use crate::ports::transport::{Confirm, HandOverReply, HandOverRequest, Role, Standing, calls};
 use crate::raft::{Consensus, STOPPED};
 
 /// Interval for checking how much of the log the successor holds.
@@ -36,8 +40,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Interval for asking the successor how far it has applied the log.
 const ASK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The leader pauses its proposals when the successor is at most this many entries behind.
-const LAG_MAX: u64 = 8;
+/// Once a voter that could lead has answered, the others get only this part of an election timeout. So a far or dead one delays nothing.
+const STRAGGLER_DIVISOR: u32 = 10;
 
 /// Timeout for a request that is forwarded to the leader.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -100,6 +104,19 @@ enum Initiator {
     /// An operator's choice outranks the preference for a zone.
     Operator,
     Node,
+}
+
+/// A voter that has answered the leader.
+#[derive(Clone, Copy)]
+struct Candidate {
+    id: RaftId,
+    /// False if its node is about to stop.
+    stays: bool,
+    has_room: bool,
+    /// The last log index that it has applied.
+    applied: u64,
+    /// How long its answer took.
+    round_trip: Duration,
 }
 
 impl HandOver {
@@ -235,26 +252,14 @@ impl HandOver {
             return Err(Refusal::temporary("this node does not lead"));
         }
         let _heartbeats = self.consensus.keep_heartbeats().await;
-        let successor = self.best(successors, timeout / 2).await?;
-        if !self.wait_for(successor, LAG_MAX, timeout).await {
-            return Err(Refusal::permanent(format!(
-                "node {} is too far behind to lead: it did not catch up with the log within {timeout:?}",
-                successor.node
-            )));
-        }
-        if !self.wait_applying(successor, timeout).await {
-            return Err(Refusal::permanent(format!(
-                "node {} is too far behind to lead: it holds the log, but has not applied it yet; try again later",
-                successor.node
-            )));
-        }
+        let candidate = self.find_successor(initiator, successors.as_ref(), timeout).await?;
+        let successor = candidate.id;
         if initiator == Initiator::Operator {
             self.tell_choice(successor, begun.term + 1).await?;
         }
         let holding = self.pause.pause();
-        // If the successor has not caught up after half an election timeout, the transfer begins anyway. openraft then waits a little
-        // longer for the successor.
-        self.wait_for(successor, 0, self.election() / 2).await;
+        // If the successor has not caught up in time, the transfer begins anyway. openraft then waits a little longer for the successor.
+        self.wait_for(successor, self.lag_max(candidate), |seen| seen.matched >= seen.last).await;
         // Only an election ends a transfer. If the successor was removed meanwhile, a sleeping group may have no voter to start one. A removal
         // takes two steps, and no step begins during the pause. So a node that passes this check still votes when the transfer begins.
         let (_, membership) = self.consensus.membership_now().await.map_err(Refusal::permanent)?;
@@ -303,18 +308,48 @@ impl HandOver {
         }
     }
 
-    /// Looks at the voters that this leader has heard from lately. Returns the voter that has applied the most records. A new leader has
-    /// not heard from the other voters yet, so it first waits a little.
-    async fn best(&self, successors: Option<BTreeSet<RaftId>>, timeout: Duration) -> Result<RaftId, Refusal> {
+    /// Tries the voters among `successors`, the best one first, until one is ready to lead. If none is, returns the best one's obstacle.
+    async fn find_successor(
+        &self,
+        initiator: Initiator,
+        successors: Option<&BTreeSet<RaftId>>,
+        timeout: Duration,
+    ) -> Result<Candidate, Refusal> {
+        let mut tried = BTreeSet::new();
+        let mut obstacle = None;
+        loop {
+            let candidate = match self.best(successors, &tried, timeout / 2).await {
+                Ok(candidate) => candidate,
+                Err(refusal) => return Err(obstacle.unwrap_or(refusal)),
+            };
+            match self.prepare(initiator, candidate, timeout).await {
+                Ok(()) => return Ok(candidate),
+                Err(refusal) if self.consensus.leadership().role != Role::Leader => return Err(refusal),
+                Err(refusal) => obstacle = obstacle.or(Some(refusal)),
+            }
+            tried.insert(candidate.id);
+        }
+    }
+
+    /// Returns the best voter among `successors` that answers, and is not in `tried`. A new leader has not heard from the other voters yet,
+    /// so it keeps looking until the timeout.
+    async fn best(
+        &self,
+        successors: Option<&BTreeSet<RaftId>>,
+        tried: &BTreeSet<RaftId>,
+        timeout: Duration,
+    ) -> Result<Candidate, Refusal> {
         let begun = Instant::now();
         loop {
-            let (voters, present) = self.reachable_voters(successors.as_ref());
-            let asked = present.into_iter().map(|(matched, id)| async move {
-                // Among equal nodes, take the next higher id, or else the lowest. So two stuck nodes do not hand over to each other for
-                // ever.
-                (self.has_room(id), self.applied(id).await, matched, id > self.peers.local(), Reverse(id))
+            let mut voters = self.other_voters(successors);
+            voters.retain(|id| !tried.contains(id));
+            let answers = self.ask_all(&voters).await;
+            // Among equal nodes, take the next higher id, or else the lowest. So two stuck nodes do not hand over to each other for ever.
+            let best = answers.into_iter().max_by_key(|it| {
+                let is_higher = it.id > self.peers.local();
+                (it.stays, it.has_room, it.applied, self.matched(it.id), is_higher, Reverse(it.id))
             });
-            if let Some((.., Reverse(best))) = join_all(asked).await.into_iter().max() {
+            if let Some(best) = best {
                 return Ok(best);
             }
             if voters.is_empty() || begun.until(Instant::now()) > timeout {
@@ -330,12 +365,8 @@ impl HandOver {
         }
     }
 
-    /// Returns two lists. The first list contains the other voters among `successors`. The second list contains only the voters that this
-    /// leader has heard from lately, each with the last entry that it holds.
-    fn reachable_voters(
-        &self,
-        successors: Option<&BTreeSet<RaftId>>,
-    ) -> (Vec<RaftId>, Vec<(Option<u64>, RaftId)>) {
+    /// The voters among `successors`, without this node.
+    fn other_voters(&self, successors: Option<&BTreeSet<RaftId>>) -> Vec<RaftId> {
         let membership = self.consensus.membership();
         let own = self.peers.local();
         let may_lead = |id: &RaftId| {
@@ -343,52 +374,121 @@ impl HandOver {
                 && membership.standing(*id) == Standing::Voter
                 && successors.is_none_or(|successors| successors.contains(id))
         };
-        let voters: Vec<RaftId> = membership.members.keys().copied().filter(may_lead).collect();
-        let present = voters.iter().filter_map(|id| {
-            let replication = self.consensus.replication(*id)?;
-            let silent = Duration::from_millis(replication.silent_ms?);
-            (silent < self.election()).then_some((replication.matched, *id))
-        });
-        let present = present.collect();
-        (voters, present)
+        membership.members.keys().copied().filter(may_lead).collect()
     }
 
-    /// The last log index that a member has applied. Returns `None` if the member does not answer in time.
-    async fn applied(&self, id: RaftId) -> Option<u64> {
-        let status = self.peers.status(id, &self.consensus.membership(), self.election / 2).await?;
-        Some(status.applied)
+    /// Asks those of `voters` that this leader has heard from lately.
+    async fn ask_all(&self, voters: &[RaftId]) -> Vec<Candidate> {
+        let mut asked = FuturesUnordered::new();
+        for id in voters {
+            let silent_ms = self.consensus.replication(*id).and_then(|replication| replication.silent_ms);
+            if silent_ms.is_some_and(|silent_ms| Duration::from_millis(silent_ms) < self.election()) {
+                asked.push(self.ask(*id));
+            }
+        }
+        let mut answers: Vec<Candidate> = Vec::new();
+        while let Some(answer) = asked.next().await {
+            answers.extend(answer);
+            if answer.is_some_and(|it| it.stays && it.has_room) {
+                break;
+            }
+        }
+        let stragglers = async {
+            while let Some(answer) = asked.next().await {
+                answers.extend(answer);
+            }
+        };
+        let _ = runtime::timeout(self.election / STRAGGLER_DIVISOR, stragglers).await;
+        answers
     }
 
-    /// Waits until a member has applied nearly all records. The member must be able to apply the remaining records within half an election
-    /// timeout. Returns `false` after the timeout, or if this node no longer leads.
-    async fn wait_applying(&self, id: RaftId, timeout: Duration) -> bool {
+    /// Asks a voter whether it stays, and how far it has applied the log. Returns `None` if it does not answer in time.
+    async fn ask(&self, id: RaftId) -> Option<Candidate> {
         let begun = Instant::now();
-        let mut rounds = Rounds::new(self.election() / 2);
+        let membership = self.consensus.membership();
+        let node = self.peers.endpoint_of(id, &membership);
+        let status = async {
+            let status = self.peers.status(id, &membership, self.election).await?;
+            Some((status.applied, begun.until(Instant::now())))
+        };
+        let is_leaving =
+            self.peers.in_time(id, self.election, calls::is_leaving(&*node, self.peers.route(id)));
+        let (status, is_leaving) = Box::pin(join(status, is_leaving)).await;
+        let (applied, round_trip) = status?;
+        let stays = !matches!(is_leaving, Ok(Ok(true)));
+        Some(Candidate { id, stays, has_room: self.has_room(id), applied, round_trip })
+    }
+
+    /// How long a successor may need for the entries that it lacks. Under load, those of one round trip are always on their way.
+    fn lag_max(&self, candidate: Candidate) -> Duration {
+        candidate.round_trip.min(self.election()) + self.election() / 2
+    }
+
+    /// Waits until a candidate keeps up with the log, and with applying it. Each of the two waits has this timeout.
+    async fn prepare(
+        &self,
+        initiator: Initiator,
+        candidate: Candidate,
+        timeout: Duration,
+    ) -> Result<(), Refusal> {
+        let node = candidate.id.node;
+        let leaves = || {
+            let reason = format!("node {node} is about to stop, and so cannot lead");
+            Refusal::new(reason, initiator == Initiator::Node)
+        };
+        if !candidate.stays {
+            return Err(leaves());
+        }
+
+        let mut holding = Rounds::new(self.lag_max(candidate));
+        if !self.wait_for(candidate.id, timeout, |seen| holding.observe(seen)).await {
+            return Err(Refusal::permanent(format!(
+                "node {node} is too far behind to lead: it did not catch up with the log within {timeout:?}"
+            )));
+        }
+
+        let begun = Instant::now();
+        let mut applying = Rounds::new(self.lag_max(candidate));
         loop {
             let last = Some(self.log.state().last_index);
-            let matched = self.applied(id).await;
+            let answer = self.ask(candidate.id).await;
+            // Nodes that stop together get their signals a moment apart.
+            if answer.is_some_and(|it| !it.stays) {
+                return Err(leaves());
+            }
             let at = begun.until(Instant::now());
-            if rounds.observe(LearnerProgress { at, matched, last }) {
-                return true;
+            if applying.observe(LearnerProgress { at, matched: answer.map(|it| it.applied), last }) {
+                return Ok(());
             }
             if at >= timeout || self.consensus.leadership().role != Role::Leader {
-                return false;
+                return Err(Refusal::permanent(format!(
+                    "node {node} is too far behind to lead: it holds the log, but has not applied it yet; try again later"
+                )));
             }
             runtime::sleep(ASK_INTERVAL).await;
         }
     }
 
-    /// Waits until a member lacks at most `behind` entries of this leader's log. Returns `false` after the timeout, or if this node no
-    /// longer leads.
-    async fn wait_for(&self, id: RaftId, behind: u64, timeout: Duration) -> bool {
+    /// The last entry that a member is known to hold.
+    fn matched(&self, id: RaftId) -> Option<u64> {
+        self.consensus.replication(id)?.matched
+    }
+
+    /// Waits until a member holds enough of this leader's log. Returns `false` after the timeout, or if this node no longer leads.
+    async fn wait_for(
+        &self,
+        id: RaftId,
+        timeout: Duration,
+        mut is_enough: impl FnMut(LearnerProgress) -> bool + Send,
+    ) -> bool {
         let begun = Instant::now();
         loop {
-            let last = self.log.state().last.map_or(0, |last| last.raft_index);
-            let matched = self.consensus.replication(id).and_then(|replication| replication.matched);
-            if matched.is_some_and(|matched| matched + behind >= last) {
+            let last = Some(self.log.state().last.map_or(0, |last| last.raft_index));
+            let at = begun.until(Instant::now());
+            if is_enough(LearnerProgress { at, matched: self.matched(id), last }) {
                 return true;
             }
-            if begun.until(Instant::now()) >= timeout || self.consensus.leadership().role != Role::Leader {
+            if at >= timeout || self.consensus.leadership().role != Role::Leader {
                 return false;
             }
             runtime::sleep(POLL_INTERVAL).await;

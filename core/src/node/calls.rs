@@ -134,6 +134,10 @@ impl Handler {
         Ok(zones.known().into_iter().collect())
     }
 
+    async fn is_leaving(&self, _: Route) -> TransportResult<bool> {
+        Ok(self.instance.peers.departure.is_leaving())
+    }
+
     async fn need_survival_version(&self, _: Route) -> TransportResult<()> {
         Ok(())
     }

@@ -118,9 +118,7 @@ impl UntypedNode {
     /// Hands over the leadership of all groups. The node serves as before.
     fn hand_over_all(&self) -> BoxFuture<'_, ()> {
         let handing_over = async move {
-            if let Some(preference) = &self.first.history.node.preference {
-                preference.leave();
-            }
+            self.first.peers.departure.begin_stop();
             // The first group comes last, because it keeps this node in the cluster.
             if let Some(groups) = &self.groups {
                 groups.replicas.hand_over_all().await;

@@ -11,12 +11,13 @@
 //!
 //! [`cluster`] checks whether another node belongs to this cluster. [`metadata`] holds the facts that this node stores outside its log.
 //! [`liveness`] says which nodes run, and [`pace`] how long to wait for them. [`shortage`] says which lack room, [`key_memory`] which lack memory for keys,
-//! [`zones`] where they are, and [`preference`] in which zone they want their leaders.
+//! [`zones`] where they are, and [`preference`] in which zone they want their leaders. [`departure`] says whether this one is about to stop.
 //! [`shares`] and [`pipeline`] hold the limits that the groups of a name have in common.
 //!
 //! The memberships of a node's further groups contain no addresses. These groups use the addresses and connections of the first group.
 
 pub(crate) mod cluster;
+pub(crate) mod departure;
 pub(crate) mod key_memory;
 pub(crate) mod liveness;
 pub(crate) mod metadata;
@@ -36,6 +37,7 @@ use crate::collections::SmallMap;
 use crate::format::directory::is_on_disk;
 use crate::format::identity::{GroupId, Identity, Membership, NodeId, RaftId};
 use crate::peers::cluster::Cluster;
+use crate::peers::departure::Departure;
 use crate::peers::key_memory::KeyMemory;
 use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
@@ -69,6 +71,7 @@ pub(crate) struct Peers {
     pub(crate) pace: Arc<Pace>,
     pub(crate) shortages: Arc<Shortages>,
     pub(crate) key_memory: Arc<KeyMemory>,
+    pub(crate) departure: Arc<Departure>,
 }
 
 /// The things that a further group shares with the rest of its node.
@@ -124,6 +127,7 @@ impl Peers {
             pace: Arc::default(),
             shortages: Arc::new(Shortages::new(Room::new(None))),
             key_memory: Arc::default(),
+            departure: Arc::default(),
         }
     }
 
@@ -154,6 +158,7 @@ impl Peers {
             pace: self.pace.clone(),
             shortages: self.shortages.clone(),
             key_memory: self.key_memory.clone(),
+            departure: self.departure.clone(),
             ..peers
         }
     }

@@ -40,7 +40,6 @@ pub(crate) struct Preference {
 struct Own {
     /// The number of times that this node has given up the lead of the first group.
     hand_overs: u64,
-    is_leaving: bool,
     /// The term in which an operator wants this node to lead the first group.
     chosen_term: Option<u64>,
     /// The other groups that an operator wants this node to lead, and whether it has led each since then.
@@ -81,7 +80,7 @@ impl Preference {
         ZoneWish {
             zone: self.own_zone.clone(),
             preferred: self.preferred.clone(),
-            well_in: (is_well && !own.is_leaving).then_some((run, own.hand_overs)),
+            well_in: (is_well && !peers.departure.is_leaving()).then_some((run, own.hand_overs)),
             chosen_groups: own.chosen_groups.keys().copied().collect(),
         }
     }
@@ -89,11 +88,6 @@ impl Preference {
     /// Records that this node gives up the lead of the first group. Whatever the reason is, the lead must not come back at once.
     pub(crate) fn note_hand_over(&self) {
         lock(&self.own).hand_overs += 1;
-    }
-
-    /// Records that this node is about to shut down.
-    pub(crate) fn leave(&self) {
-        lock(&self.own).is_leaving = true;
     }
 
     /// Records that an operator wants this node to lead `group`. The choice of the first group's leader holds only for `term`.

@@ -6,6 +6,7 @@ mod disk_replacement;
 mod embedded;
 mod formation;
 mod forwarding;
+mod hand_overs;
 mod impostors;
 #[cfg(target_os = "linux")]
 mod init;

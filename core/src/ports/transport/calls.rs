@@ -172,6 +172,9 @@ macro_rules! table_of_calls {
                 /// Tells a member that an operator wants it to lead `group`, in whichever zone. `term` counts only for the first group.
                 choose_leader(route: Route, group: GroupId, term: u64) -> Reply<()>,
                     Replicate, ONCE, "choose leader";
+                /// Whether the member's node is about to stop. Release 0.2.4 lacks this call, and counts as a node that stays.
+                is_leaving(route: Route) -> Reply<bool>,
+                    Replicate, REPEATABLE, "is leaving";
                 /// Only release 0.2.4 asks for a version. This release puts it into force without a request.
                 need_survival_version(route: Route) -> Reply<()>,
                     Replicate, REPEATABLE, "need version";
