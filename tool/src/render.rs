@@ -31,6 +31,11 @@ pub(crate) fn first_few(items: &[String]) -> String {
     }
 }
 
+/// Formats the labels of groups at the beginning of a line: `Group 0`, `Groups 0, orders/1`.
+pub(crate) fn groups(labels: &[String]) -> String {
+    format!("{} {}", if labels.len() == 1 { "Group" } else { "Groups" }, first_few(labels))
+}
+
 /// Formats ascending numbers as ranges: `1-4, 7`.
 pub(crate) fn ranges(numbers: &[u32]) -> String {
     let range = |run: &[u32]| match run {

@@ -433,7 +433,7 @@ impl HandOver {
     ) -> Result<(), Refusal> {
         let node = candidate.id.node;
         let leaves = || {
-            let reason = format!("node {node} is about to stop, and so cannot lead");
+            let reason = format!("node {node} is about to stop or is drained, and so cannot lead");
             Refusal::new(reason, initiator == Initiator::Node)
         };
         if !candidate.stays {

@@ -31,6 +31,7 @@ mod permissions;
 mod local_state;
 mod leader;
 mod leader_zone;
+mod maintenance;
 mod trial;
 #[doc(hidden)]
 pub mod access;

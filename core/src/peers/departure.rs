@@ -1,4 +1,5 @@
-//! Whether this node is about to stop. All groups of a node share one value. No leader hands over to such a node.
+//! Whether this node is about to stop: its shutdown has begun, or an operator has drained it for maintenance. No leader hands over to such
+//! a node. All groups of a node share one value. Nothing stores it, so a restart ends a drain.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -6,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 #[derive(Debug, Default)]
 pub(crate) struct Departure {
     is_stopping: AtomicBool,
+    is_drained: AtomicBool,
 }
 
 impl Departure {
@@ -14,7 +16,11 @@ impl Departure {
         self.is_stopping.store(true, Ordering::SeqCst);
     }
 
+    pub(crate) fn set_drained(&self, is_drained: bool) {
+        self.is_drained.store(is_drained, Ordering::SeqCst);
+    }
+
     pub(crate) fn is_leaving(&self) -> bool {
-        self.is_stopping.load(Ordering::SeqCst)
+        self.is_stopping.load(Ordering::SeqCst) || self.is_drained.load(Ordering::SeqCst)
     }
 }

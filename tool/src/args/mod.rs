@@ -1,5 +1,6 @@
 //! Command line arguments.
 
+mod drain;
 mod feeds;
 mod repair;
 mod skip;
@@ -22,6 +23,7 @@ use lovebird_core::format::identity::ClusterId;
 
 use crate::output::Format;
 pub(crate) use archive::{Backups, Follow, FromArchive};
+pub(crate) use drain::Drain;
 pub(crate) use feeds::{Beginning, FeedsCommand};
 pub(crate) use groups::{GroupOption, GroupsCommand, NewName, Recreation};
 pub(crate) use jobs::{JobVersion, JobsCommand};
@@ -356,6 +358,9 @@ pub(crate) enum Online {
         #[command(flatten)]
         group: GroupOption,
     },
+    /// Prepares nodes or a zone for a stop. The command fails unless every Raft group keeps a healthy majority
+    /// without them. It then moves all leaderships away, and keeps them away until the nodes restart.
+    Drain(Drain),
     /// Shows the active service and library versions, and the versions that each member supports. The options
     /// set or remove a version pin, which keeps the cluster from activating a newer version.
     Versions {
@@ -559,6 +564,8 @@ mod tests {
             "voters 1,2,3 --expect 3.17",
             "transfer",
             "transfer 2",
+            "drain 1,2 --undo",
+            "drain --zone east --check",
             "snapshot",
             "export file --force",
             "export --every 1h --keep 24 --out dir",

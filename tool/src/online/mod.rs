@@ -4,6 +4,7 @@ mod status;
 mod members;
 mod change_members;
 mod transfer;
+mod drain;
 mod versions;
 mod zones;
 mod web_pages;
@@ -259,6 +260,7 @@ async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Re
             }
             _ => transfer::run(cluster, node).await,
         },
+        Online::Drain(arguments) => drain::run(cluster, &arguments, output).await,
         Online::Versions { hold_all: true, .. } => {
             groups::holds(cluster, None, Holds::SetInForce, output).await
         }

@@ -1,10 +1,10 @@
 //! `status`: shows the status of each given node, and of the leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lovebird::clients::TransportError;
 use lovebird::operations::OperatorError;
-use lovebird::status::{ClusterInfo, Status};
+use lovebird::status::{ClusterInfo, Member, Status};
 use lovebird::{NodeId, Operator};
 use serde_json::{Value, json};
 
@@ -16,6 +16,9 @@ use crate::render;
 
 /// The address of a node, and the answer: the node's status, or the reason why there is no status.
 type NodeStatus = (String, Result<Status, String>);
+
+/// A member that the leader has not heard from for this long is not asked.
+const SILENCE_MAX_MS: u64 = 2000;
 
 /// Asks the given nodes first, and then waits for a leader. The tool prints the statuses of the given nodes even if there is no leader,
 /// because the user needs them most in this case.
@@ -65,6 +68,7 @@ async fn with_groups(cluster: &Cluster, answers: &[NodeStatus], leader: Option<&
         answers.iter().filter(|(_, status)| status.is_ok()).map(|(address, _)| address.clone()).collect();
     add_troubles(cluster, &running, &mut answer).await;
     add_holds(cluster, &running, &mut answer).await;
+    add_drains(cluster, &running, leader, &mut answer).await;
     if let Some(leader) = leader.filter(|_| cluster.target.is_none() && !running.is_empty()) {
         add_zones(Operator::over(&cluster.transport, running.clone()), leader, &mut answer).await;
     }
@@ -98,6 +102,33 @@ async fn add_zones(operator: Operator, leader: &Status, answer: &mut Answer) {
     if zones.has_zones() {
         let directory = operator.directory().await.ok().flatten();
         super::zones::add(answer, &zones, &leader.voters(), directory.as_ref());
+    }
+}
+
+/// The given nodes that run, and the members that the leader has heard from lately. A silent one would delay the answer.
+fn reachable(running: &[String], leader: &Status) -> BTreeSet<String> {
+    let is_heard = |member: &&Member| {
+        member.following.is_none_or(|following| following.silent_ms.is_some_and(|ms| ms < SILENCE_MAX_MS))
+    };
+    let members = leader.members.iter().filter(is_heard).map(|member| member.address.clone());
+    members.chain(running.iter().cloned()).collect()
+}
+
+/// Adds a line for each drained node, so that nobody forgets a drain.
+async fn add_drains(cluster: &Cluster, running: &[String], leader: Option<&Status>, answer: &mut Answer) {
+    let Some(leader) = leader.filter(|_| cluster.target.is_none() && !running.is_empty()) else { return };
+    let answers = Operator::over(&cluster.transport, reachable(running, leader)).drained().await;
+    let is_drained = |member: &&Member| {
+        answers.iter().any(|(address, answer)| *address == member.address && matches!(answer, Ok(true)))
+    };
+    let nodes: BTreeSet<NodeId> = leader.members.iter().filter(is_drained).map(|member| member.id).collect();
+    for node in &nodes {
+        answer.text += &format!(
+            "\nNode {node} is drained or stopping: a restart or `lovebird drain {node} --undo` ends that."
+        );
+    }
+    if !nodes.is_empty() {
+        answer.json["drained"] = json!(nodes);
     }
 }
 
@@ -227,7 +258,7 @@ fn cluster(info: &ClusterInfo) -> String {
 }
 
 fn standings(leader: &Status) -> String {
-    let verb = |ids: &std::collections::BTreeSet<NodeId>, verb: &str| {
+    let verb = |ids: &BTreeSet<NodeId>, verb: &str| {
         let plural = if ids.len() == 1 { "s" } else { "" };
         format!("{} {verb}{plural}", render::nodes(ids.iter().copied()))
     };

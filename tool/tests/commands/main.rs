@@ -22,6 +22,7 @@ mod archive;
 mod backups;
 mod damage;
 mod dashboard;
+mod drain;
 mod feeds;
 mod feeds_restored;
 mod groups;

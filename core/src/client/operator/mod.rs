@@ -18,6 +18,7 @@ mod change;
 mod groups;
 mod history;
 mod keys;
+mod maintenance;
 mod repairs;
 mod skips;
 mod trial;

@@ -175,6 +175,15 @@ macro_rules! table_of_calls {
                 /// Whether the member's node is about to stop. Release 0.2.4 lacks this call, and counts as a node that stays.
                 is_leaving(route: Route) -> Reply<bool>,
                     Replicate, REPEATABLE, "is leaving";
+                /// The same question from an operator.
+                is_drained(first: GroupId) -> Reply<bool>,
+                    Status, REPEATABLE, "is drained";
+                /// Says whether the node is about to be stopped for maintenance. A late call could undo a newer one.
+                set_drained(first: GroupId, is_drained: bool) -> Reply<()>,
+                    HandOver, ONCE, "set drained";
+                /// Makes a drained node hand over all groups that it leads. Succeeds if it leads none then.
+                hand_over_all(first: GroupId) -> Reply<Result<(), Refusal>>,
+                    HandOver, ONCE, "hand over all";
                 /// Only release 0.2.4 asks for a version. This release puts it into force without a request.
                 need_survival_version(route: Route) -> Reply<()>,
                     Replicate, REPEATABLE, "need version";

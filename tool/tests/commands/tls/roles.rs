@@ -191,6 +191,8 @@ fn the_tool_lets_a_client_only_look_and_never_advises_it_to_retry() {
         "jobs switch turnover 2",
         "snapshot",
         "transfer 1",
+        "drain 1",
+        "drain 1 --undo",
         "promote 1",
         "rebalance",
         "repair 1",
