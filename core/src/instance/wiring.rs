@@ -409,6 +409,7 @@ impl Foundation {
             election,
             preference: self.shared_history.preference.clone().filter(|_| !self.is_further()),
             declines_until: Mutex::default(),
+            last_failure: Mutex::default(),
         };
         Changer {
             model: self.identity.model,

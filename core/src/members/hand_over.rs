@@ -96,6 +96,8 @@ pub(crate) struct HandOver {
     pub(crate) preference: Option<Arc<Preference>>,
     /// Until this time, the group should not return to this node.
     pub(crate) declines_until: Mutex<Option<Instant>>,
+    /// The term of the last handover that this node has begun by itself, and why it failed.
+    pub(crate) last_failure: Mutex<Option<(u64, String)>>,
 }
 
 /// Who wants a handover.
@@ -213,7 +215,15 @@ impl HandOver {
 
     /// Hands over to the best of `successors`. If `successors` is `None`, chooses among all voters. Waits until the new leader leads.
     pub(crate) async fn run(&self, successors: Option<BTreeSet<RaftId>>) -> Result<RaftId, Refusal> {
-        self.run_for(Initiator::Node, successors).await
+        let term = self.consensus.leadership().term;
+        let outcome = self.run_for(Initiator::Node, successors).await;
+        *lock(&self.last_failure) = outcome.as_ref().err().map(|refusal| (term, refusal.reason.clone()));
+        outcome
+    }
+
+    /// Why the last [`HandOver::run`] failed, if it began in `term`.
+    pub(crate) fn failure_in(&self, term: u64) -> Option<String> {
+        lock(&self.last_failure).clone().filter(|(begun, _)| *begun == term).map(|(_, reason)| reason)
     }
 
     async fn run_for(

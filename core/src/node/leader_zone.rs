@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::handler::Handler;
-use crate::format::identity::{GroupId, RaftId};
+use crate::format::directory::DIRECTORY_GROUP;
+use crate::format::identity::{GroupId, NodeId, RaftId};
 use crate::groups::{ANY_RUN, RETURN_ELECTIONS, ReturnPace};
 use crate::instance::Instance;
 use crate::monitoring::troubles::Trouble;
@@ -31,6 +32,27 @@ impl Handler {
         let is_well =
             || first.troubles_of_node().iter().all(is_foreign) && !first.changer.hand_over.declines();
         Ok(first.history.node.preference.as_ref().map(|preference| preference.wish(&first.peers, is_well())))
+    }
+
+    pub(super) async fn leads_outside_zone(&self, _: GroupId) -> TransportResult<Vec<(GroupId, String)>> {
+        let Some(preference) = &self.instance.history.node.preference else { return Ok(Vec::new()) };
+        let further = self.groups.upgrade().map(|groups| groups.replicas.servers()).unwrap_or_default();
+        let mut reasons = Vec::new();
+        for instance in further.iter().map(|servers| &servers.instance).chain([&self.instance]) {
+            // The directory's leader may be in any zone.
+            if !instance.leads() || instance.group == DIRECTORY_GROUP {
+                continue;
+            }
+            let term = instance.consensus.leadership().term;
+            let membership = instance.consensus.membership();
+            let voters: BTreeSet<NodeId> =
+                membership.members.keys().filter(|id| membership.is_voter(**id)).map(|id| id.node).collect();
+            let failure = instance.changer.hand_over.failure_in(term);
+            if let Some(reason) = preference.why_outside(instance.group, term, &voters, failure) {
+                reasons.push((instance.group, reason));
+            }
+        }
+        Ok(reasons)
     }
 
     pub(super) async fn choose_leader(&self, _: Route, group: GroupId, term: u64) -> TransportResult<()> {

@@ -185,6 +185,10 @@ impl Preference {
         heard.wish.as_ref().is_some_and(|wish| wish.preferred == self.preferred)
     }
 
+    fn is_steady(&self, heard: &Heard) -> bool {
+        heard.well_since.is_some_and(|since| since.until(heard.asked) >= self.steady_time)
+    }
+
     /// The preferred zone, as the members have last described it. `None` while their settings differ.
     pub(crate) fn in_force(&self) -> Option<PreferredZone> {
         let mut zone = PreferredZone::default();
@@ -192,7 +196,7 @@ impl Preference {
             let wish = heard.wish.as_ref().filter(|_| self.agrees(heard))?;
             if wish.zone == self.preferred {
                 zone.nodes.insert(id.node);
-                if heard.well_since.is_some_and(|since| since.until(heard.asked) >= self.steady_time) {
+                if self.is_steady(heard) {
                     zone.steady.insert(id.node);
                 }
             }
@@ -201,6 +205,61 @@ impl Preference {
             }
         }
         Some(zone)
+    }
+
+    /// Tells an operator why this node still leads `group` in `term`. `failure` is the reason why its last handover failed. `None` if this
+    /// node is in the preferred zone.
+    pub(crate) fn why_outside(
+        &self,
+        group: GroupId,
+        term: u64,
+        voters: &BTreeSet<NodeId>,
+        failure: Option<String>,
+    ) -> Option<String> {
+        if self.own_zone == self.preferred {
+            return None;
+        }
+        let is_chosen = match group {
+            0 => self.is_chosen_in(term),
+            _ => lock(&self.own).chosen_groups.get(&group).is_some(),
+        };
+        let reason = if is_chosen {
+            "an operator has chosen it with `lovebird transfer`".to_owned()
+        } else {
+            self.why_no_successor(voters, failure)
+        };
+        Some(format!("the leader is outside the preferred zone {}, because {reason}", self.preferred))
+    }
+
+    fn why_no_successor(&self, voters: &BTreeSet<NodeId>, failure: Option<String>) -> String {
+        let members = lock(&self.members);
+        if members.iter().any(|(_, heard)| !self.agrees(heard)) {
+            return "the nodes differ in their --leader-zone".to_owned();
+        }
+        let mut reasons = Vec::new();
+        for node in voters {
+            let heard = members.iter().find(|(id, _)| id.node == *node).map(|(_, heard)| heard);
+            let reason = match heard {
+                // A voter that has never answered may be in the zone.
+                None => "does not answer",
+                Some(heard) if heard.wish.as_ref().is_none_or(|wish| wish.zone != self.preferred) => continue,
+                Some(heard) if !heard.has_answered => "does not answer",
+                Some(heard) if heard.well_since.is_none() => "has a trouble, is drained or is stopping",
+                Some(heard) if !self.is_steady(heard) => "has not been well for long enough yet",
+                Some(_) => {
+                    return match failure {
+                        Some(failure) => format!("its last handover failed: {failure}"),
+                        None => format!("its next attempt to hand over to node {node} is not due yet"),
+                    };
+                }
+            };
+            reasons.push(format!("node {node} {reason}"));
+        }
+        if reasons.is_empty() {
+            "no voter of the group is in that zone".to_owned()
+        } else {
+            reasons.join(" and ")
+        }
     }
 
     /// Tells an operator why the preference has no effect, if the settings are the reason.
@@ -265,6 +324,37 @@ mod tests {
             };
             assert_eq!((0..30).find(is_steady), Some(steady_from), "{at_five:?}");
         }
+    }
+
+    #[test]
+    fn a_leader_outside_the_zone_names_the_reason() {
+        let well = || answer("east", Some((1, 0)));
+        for (later, seconds, voter, failure, reason) in [
+            (None, 10, 2, None, "node 2 does not answer"),
+            (well(), 10, 3, None, "node 3 does not answer"),
+            (answer("east", None), 10, 2, None, "node 2 has a trouble, is drained or is stopping"),
+            (well(), 9, 2, None, "node 2 has not been well for long enough yet"),
+            (well(), 10, 2, None, "its next attempt to hand over to node 2 is not due yet"),
+            (well(), 10, 2, Some("it is slow"), "its last handover failed: it is slow"),
+            (Some(None), 10, 2, None, "the nodes differ in their --leader-zone"),
+        ] {
+            let preference = preference();
+            let start = Instant::now();
+            preference.hear(NODE, start, well());
+            preference.hear(NODE, start + Duration::from_secs(seconds), later);
+            let told = preference.why_outside(0, 1, &BTreeSet::from([voter]), failure.map(str::to_owned));
+            assert_eq!(
+                told.unwrap(),
+                format!("the leader is outside the preferred zone east, because {reason}")
+            );
+        }
+
+        let preference = preference();
+        let told = |group, term| preference.why_outside(group, term, &BTreeSet::new(), None).unwrap();
+        preference.note_choice(0, 4);
+        preference.note_choice(7, 0);
+        assert!(told(0, 4).contains("an operator") && told(7, 1).contains("an operator"));
+        assert!(told(0, 5).contains("no voter") && told(8, 1).contains("no voter"));
     }
 
     #[test]

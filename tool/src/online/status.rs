@@ -70,7 +70,7 @@ async fn with_groups(cluster: &Cluster, answers: &[NodeStatus], leader: Option<&
     add_holds(cluster, &running, &mut answer).await;
     add_drains(cluster, &running, leader, &mut answer).await;
     if let Some(leader) = leader.filter(|_| cluster.target.is_none() && !running.is_empty()) {
-        add_zones(Operator::over(&cluster.transport, running.clone()), leader, &mut answer).await;
+        add_zones(cluster, &running, leader, &mut answer).await;
     }
     if let Some(target) = &cluster.target {
         let is_asleep = !target.sleepers.is_empty();
@@ -97,11 +97,15 @@ async fn with_groups(cluster: &Cluster, answers: &[NodeStatus], leader: Option<&
     answer
 }
 
-async fn add_zones(operator: Operator, leader: &Status, answer: &mut Answer) {
+async fn add_zones(cluster: &Cluster, running: &[String], leader: &Status, answer: &mut Answer) {
+    let operator = Operator::over(&cluster.transport, running.to_vec());
     let zones = operator.zones().await;
     if zones.has_zones() {
         let directory = operator.directory().await.ok().flatten();
         super::zones::add(answer, &zones, &leader.voters(), directory.as_ref());
+        let reasons =
+            Operator::over(&cluster.transport, reachable(running, leader)).leaders_outside_zone().await;
+        super::zones::add_leaders_outside(answer, reasons, directory.as_ref());
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lovebird::NodeId;
 use lovebird::operations::ZoneMap;
-use lovebird::shards::Directory;
+use lovebird::shards::{Directory, GroupId};
 use serde_json::json;
 
 use crate::output::Answer;
@@ -66,4 +66,25 @@ pub(super) fn add(
         answer.text += &format!("\nWARNING: {warning}.");
     }
     answer.json["zones"] = json!({ "members": members, "warnings": warnings });
+}
+
+/// Adds a line for each reason why leaders are outside the preferred zone.
+pub(super) fn add_leaders_outside(
+    answer: &mut Answer,
+    reasons: BTreeMap<GroupId, String>,
+    directory: Option<&Directory>,
+) {
+    let mut groups = BTreeMap::<String, Vec<String>>::new();
+    for (group, reason) in reasons {
+        let label = directory.map_or_else(|| group.to_string(), |directory| directory.label(group));
+        groups.entry(reason).or_default().push(label);
+    }
+    let mut rows = Vec::new();
+    for (reason, labels) in groups {
+        answer.text += &format!("\n{}: {reason}.", render::groups(&labels));
+        rows.push(json!({ "groups": labels, "reason": reason }));
+    }
+    if !rows.is_empty() {
+        answer.json["outside_leader_zone"] = rows.into();
+    }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Operator;
-use crate::format::identity::NodeId;
+use crate::format::identity::{GroupId, NodeId};
 use crate::ports::transport::calls;
 
 /// The zone of each member, as its node has told it. [`Operator::zones`] returns this.
@@ -16,6 +16,13 @@ impl Operator {
     pub async fn zones(&self) -> ZoneMap {
         let answers = self.ask_all(|node| calls::zones(node, 0)).await;
         ZoneMap(answers.into_iter().filter_map(|(_, zones)| zones.ok()).flatten().collect())
+    }
+
+    /// The groups that the given nodes lead outside the preferred zone, each with a sentence that says why.
+    #[doc(hidden)]
+    pub async fn leaders_outside_zone(&self) -> BTreeMap<GroupId, String> {
+        let answers = self.ask_all(|node| calls::leads_outside_zone(node, 0)).await;
+        answers.into_iter().filter_map(|(_, reasons)| reasons.ok()).flatten().collect()
     }
 }
 

@@ -169,6 +169,9 @@ macro_rules! table_of_calls {
                 /// The zone in which a member wants the leaders, if it has a preference.
                 zone_wish(route: Route) -> Reply<Option<ZoneWish>>,
                     Replicate, REPEATABLE, "zone wish";
+                /// The groups that the node leads outside the preferred zone, each with a sentence that says why.
+                leads_outside_zone(first: GroupId) -> Reply<Vec<(GroupId, String)>>,
+                    Status, REPEATABLE, "leads outside zone";
                 /// Tells a member that an operator wants it to lead `group`, in whichever zone. `term` counts only for the first group.
                 choose_leader(route: Route, group: GroupId, term: u64) -> Reply<()>,
                     Replicate, ONCE, "choose leader";
