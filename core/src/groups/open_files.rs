@@ -4,7 +4,7 @@
 //! its node if it cannot open a file. So each store gets the most that it needs, and the budget is kept in two places:
 //!
 //! 1. **A name is refused** if its stores would not fit on a node that should hold them.
-//! 2. **A replica opens only if its store fits** (`replicas`). That covers all that the first check cannot know: a limit that was lowered,
+//! 2. **A replica opens only if its store fits while idle** (`replicas`). That covers all that the first check cannot know: a limit that was lowered,
 //!    a node that was down or is of release 0.2.4, a move, and names that two nodes create at the same moment.
 
 use tokio::sync::MutexGuard;
@@ -29,6 +29,11 @@ const ALARM_ELECTIONS: u32 = 10;
 /// The files that all stores together may have open under this limit.
 pub(super) fn budget(limit: u64) -> u64 {
     limit.saturating_sub((limit / RESERVE_DIVISOR).max(RESERVE_MIN))
+}
+
+/// The same for stores that exist already. An idle store needs at most half of its files, and a closed one would serve nobody.
+pub(super) fn budget_for_existing(limit: u64) -> u64 {
+    budget(limit).saturating_mul(2)
 }
 
 /// A limit whose [`budget`] has room for so many files.

@@ -311,7 +311,7 @@ impl Replicas {
         let lacked: BTreeSet<GroupId> =
             state.slots.iter().filter(|(_, slot)| slot.lacks_files).map(|(group, _)| *group).collect();
         state.slots.retain(|_, slot| !slot.lacks_files);
-        let budget = self.parts.config.file_limit.map_or(u64::MAX, open_files::budget);
+        let budget = self.parts.config.file_limit.map_or(u64::MAX, open_files::budget_for_existing);
         let mut used_files: u64 = state.slots.values().map(|slot| slot.files).sum();
         let mut missing_files = 0;
         let mut lacking = Vec::new();

@@ -74,11 +74,11 @@ class OpenFiles(unittest.TestCase):
         def assert_served(name):
             self.assertEqual(cluster.call(f"/tables/{name}/rows/k")["value"], name)
 
-        # The 24 stores have 264 files even when they are idle. Only one table fits now.
+        # The 24 stores have 264 files even when they are idle. Only three tables fit now.
         cluster.kill()
         limit_to(cluster, 256, 256)
         cluster.start().ready()
-        closed = "(20 in all, from t1.1/0 on)"
+        closed = "(12 in all, from t3.1/0 on)"
         for log in map(cluster.log, cluster.nodes):
             cluster.until("the node says why", lambda log=log: closed in log.read_text())
             self.assertIn("at least 750 (`ulimit -n`", log.read_text())
@@ -86,12 +86,12 @@ class OpenFiles(unittest.TestCase):
         assert_served("t0")
 
         # A closed table can be deleted, and an open one leaves its files to the next.
-        cluster.call("/tables/t1", method="DELETE")
+        cluster.call("/tables/t3", method="DELETE")
         cluster.call("/tables/t0", method="DELETE")
-        assert_served("t2")
+        assert_served("t4")
 
         cluster.kill()
         limit_to(cluster, 500, 500)
         cluster.start().ready()
-        for name in names[2:]:
+        for name in ["t1", "t2", "t4", "t5"]:
             assert_served(name)

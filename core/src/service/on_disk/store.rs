@@ -36,8 +36,8 @@ pub trait Store: Sized + Send + Sync + 'static {
     /// Names the format of the files and of the images, for good. It must be fit for a file name.
     const FORMAT: &'static str;
 
-    /// The most files that a store has open while it serves eight views. A node holds only as many shards as its limit on open files
-    /// allows for.
+    /// The most files that a store has open while it serves eight views, and at least twice those of an idle store. A node holds only as
+    /// many shards as its limit on open files allows for.
     const OPEN_FILES: u64 = 25;
 
     /// Whether the store ignores its folder. Such a store works only on a simulated disk.
