@@ -75,7 +75,8 @@ async fn a_leader_takes_the_next_voter_if_the_nearest_does_not_catch_up() {
 
     is_stalled.store(true, Ordering::SeqCst);
     client.propose(1).await.unwrap();
-    assert_eq!(cluster.node(1).hand_over(None).await, Ok(3));
+    let transfer = async { assert_eq!(cluster.node(1).hand_over(None).await, Ok(3)) };
+    tokio::join!(transfer, write_until_third_leads(&cluster, Duration::from_secs(5)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -98,7 +99,10 @@ async fn a_handover_does_not_wait_for_a_voter_that_has_just_fallen_silent() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_stops_passes_over_a_voter_that_stops_too() {
     for is_at_once in [false, true] {
-        let cluster = Cluster::start_with(5, Config::default(), Sum::for_node).await;
+        let mut cluster = Cluster::new(5, Sum::for_node).with_config(Config::default());
+        // Without any delay, the leader would have chosen before the other stop has begun.
+        cluster.network = faulty_network(|_| Some(Fault::Delay(Duration::from_millis(1))));
+        let cluster = cluster.started().await;
         cluster.make_leader(1).await;
         cluster.node(1).client().propose(1).await.unwrap();
         cluster.applied(1).await;
