@@ -137,12 +137,18 @@ fn cluster_recovers_from_a_reshape_and_from_the_incident_after_it() {
     let parts = [
         "finished reshapes",
         "lost disk",
-        "repeated batches",
+        "repeated keys",
         "fresh keys in a small memory",
         "\"recoveries\": 2",
         "a second process gave the same",
     ];
     assert_prints(&["replay", "--plan", &plan], 0, &parts);
+}
+
+#[test]
+fn the_runs_for_keys_repeat_batches_and_end_with_room_for_fresh_keys() {
+    let parts = ["repeated batches", "repeated keys", "fresh keys in a small memory"];
+    assert_prints(&["keys", "--seeds", "5", "--from", "1000"], 0, &parts);
 }
 
 #[test]
