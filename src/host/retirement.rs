@@ -62,11 +62,10 @@ impl Host {
         Err(fork::retirement(&self.config.data_dir))
     }
 
-    /// Whether the node at `address` belongs to a cluster that this one replaces, and is new enough to retire.
-    pub(super) async fn will_retire(&self, transport: &dyn Transport, address: &str) -> bool {
-        let Some(record) = self.on_disk(|disk, path| fork::read(&*disk, path)).await else { return false };
-        let answers = self.ask_for_ancestry(transport, &[address.to_owned()]).await;
-        answers.iter().any(|answer| record.replaces.contains(&answer.cluster))
+    /// Whether this cluster replaces `other`, whose nodes will then retire. They are not asked, because they may just have done so.
+    pub(super) async fn replaces(&self, other: ClusterId) -> bool {
+        let record = self.on_disk(|disk, path| fork::read(&*disk, path)).await;
+        record.is_some_and(|record| record.replaces.contains(&other))
     }
 
     /// Starts the task that stops `node` when it meets the cluster that replaces its own. A follower leaves the search to its leader, and

@@ -82,7 +82,7 @@ impl Host {
                 let strangers = survey.answers.iter().filter(|answer| answer.cluster.id != own);
                 let addresses: Vec<String> = strangers.map(|answer| answer.address.clone()).collect();
                 self.retire_if_replaced(transport, own, &addresses).await.map_err(StartError::Config)?;
-                self.check_no_rival(transport, own, survey).await?;
+                self.check_no_rival(own, survey).await?;
                 return Ok(ControlFlow::Break(entrance(storage, IfEmpty::Wait)));
             }
             leftover = Some(storage);
@@ -118,14 +118,9 @@ impl Host {
 
     /// Keeps a node from serving beside a running cluster of the same name, because clients would reach both. One that this
     /// cluster replaces must meet it, to retire.
-    async fn check_no_rival(
-        &self,
-        transport: &dyn Transport,
-        own: ClusterId,
-        survey: &Survey,
-    ) -> Result<(), StartError> {
+    async fn check_no_rival(&self, own: ClusterId, survey: &Survey) -> Result<(), StartError> {
         for rival in survey.leaders().filter(|leader| leader.cluster.id != own) {
-            if !self.will_retire(transport, &rival.address).await {
+            if !self.replaces(rival.cluster.id).await {
                 return Err(StartError::Config(rival_cluster(own, rival)));
             }
         }

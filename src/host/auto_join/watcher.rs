@@ -74,7 +74,7 @@ impl Watcher {
                 .fail("the cluster that it began to join no longer answers: start the node again");
         }
         if let Some(rival) = survey.leaders().find(|leader| !is_own(leader)) {
-            if self.host.will_retire(transport, &rival.address).await {
+            if self.host.replaces(rival.cluster.id).await {
                 return;
             }
             let retired =
