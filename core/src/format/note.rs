@@ -9,7 +9,7 @@
 //! | 2 | 2 | more of the key's hash | key, item |
 //! | 4 | 4 | the time that the key carries, or the hash of the request | key, item; request |
 //! | 8 | 2 | the place in the batch | item |
-//! | 12 | 4 | the beginning of the batch's [name](crate::session::batch_name) | item |
+//! | 12 | 4 | the beginning of the batch's name (`session::batch_name`) | item |
 //! | 8 | 8 | the session | close |
 //!
 //! Release 0.2.4 knows no notes, and a record without its note is one that this release understands. So notes travel [apart](split) from
