@@ -175,6 +175,32 @@ fn restarted_node_draws_new_numbers() {
 }
 
 #[test]
+fn work_takes_time_on_its_own_worker_alone() {
+    Simulation::new(5).block_on(async {
+        let begun = Instant::now();
+        let (tell, mut told) = mpsc::unbounded_channel();
+        let submit = |worker: &Worker, name: &'static str, time: Duration| {
+            let tell = tell.clone();
+            worker.submit(move || {
+                runtime::work(time);
+                tell.send((name, begun.until(Instant::now()).as_secs())).unwrap();
+            });
+        };
+        let busy = Worker::start("busy");
+        submit(&busy, "first", ms(3000));
+        submit(&busy, "second", ms(2000));
+        assert_eq!(told.recv().await, Some(("first", 3)));
+
+        // Neither a task nor another worker sees that time before it has passed.
+        runtime::work(ms(7000));
+        submit(&Worker::start("idle"), "beside", ms(0));
+        assert_eq!(told.recv().await, Some(("beside", 0)));
+        assert_eq!(told.recv().await, Some(("second", 5)));
+        assert_eq!(begun.until(Instant::now()).as_secs(), 3);
+    });
+}
+
+#[test]
 fn killing_a_node_ends_its_tasks_workers_and_jobs() {
     Simulation::new(4).block_on(async {
         let node = Handle::current().create_node().build();

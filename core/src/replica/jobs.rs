@@ -121,7 +121,7 @@ impl Replica {
             applying.placement.begun.fetch_add(1, Ordering::SeqCst);
             if let Some(value) = execute(machine, &applying, &stop, size, job) {
                 // An error means that the caller no longer waits.
-                let _ = done.send(value);
+                runtime::end_job_with(move || drop(done.send(value)));
             }
         });
         result.await.map_err(|_| stopped())

@@ -44,7 +44,7 @@ pub use chosen::Raft;
 #[doc(hidden)]
 pub use ordinary::{after_turn, is_virtual, wait_in_job, within_a_runtime};
 #[cfg(madsim)]
-pub use simulated::{Clocks, Simulation};
+pub use simulated::{Clocks, Simulation, work};
 
 /// The error of a future that has timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -113,10 +113,19 @@ pub fn random_u64() -> u64 {
     chosen::random_u64()
 }
 
-/// Blocks the thread of a [`Worker`] for `duration`. In a simulation, no time passes during a job, so this does nothing.
+/// Blocks the thread of a [`Worker`] for `duration`. In a simulation, this does nothing.
 #[doc(hidden)]
 pub fn rest(duration: Duration) {
     chosen::rest(duration);
+}
+
+/// Takes the last step of a [`Worker`]'s job, such as handing over its result. In a simulation, that step waits until the time that the job
+/// has taken has passed for the tasks, too.
+pub(crate) fn end_job_with(step: impl FnOnce() + Send + 'static) {
+    cfg_select! {
+        madsim => { chosen::end_job_with(step); }
+        _ => { step(); }
+    }
 }
 
 /// Whether tasks run while a [`Worker`] is in a job. In a simulation and in virtual time, a job must not wait for a task.

@@ -43,7 +43,7 @@ pub(crate) struct AppliedEntry {
 /// Time limit of a job. The job always completes the current record, so a slow `apply` makes the job longer.
 const JOB_TIME: Duration = Duration::from_millis(2);
 
-/// Maximum number of entries and records in one job. In the simulator, no time passes during a job, so the job ends only at this limit.
+/// Maximum number of entries and records in one job. In the simulator, most jobs take no time, and end only at this limit.
 const JOB_STEPS_MAX: u32 = if cfg!(madsim) { 8 } else { 1_000_000 };
 
 /// A committed entry.

@@ -3,7 +3,7 @@
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::time::Duration;
 
-use super::node;
+use super::{job, node};
 
 /// A point in time by the clock of one node. That clock never goes back. The value has no meaning on other nodes or outside the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,7 +17,7 @@ impl Instant {
 
     /// The current time, by the clock of the node whose task calls this.
     pub fn now() -> Self {
-        node::current().now()
+        node::current().now() + job::lead()
     }
 
     /// The time from `self` until `later`. Zero if `later` is not after `self`.

@@ -8,7 +8,7 @@
 //! - [`Clocks`] makes nodes' clocks run fast or slow ([`node`]).
 //! - The simulation starts no threads. A [`Worker`] is a task of its node. It runs its jobs in order, and lets other tasks run between two
 //!   jobs. [`blocking`] starts a task, too. Both kinds of task continue if their caller is dropped, in the same way as a thread. They end
-//!   when their node ends.
+//!   when their node ends. A worker's job takes no time, unless it calls [`work`].
 //! - A panic in a task ends the whole run on purpose: the run's seed then replays the panic. A panic in a job ends only the worker, because
 //!   a node must be able to handle a state machine that panics.
 //!
@@ -17,6 +17,7 @@
 //! If code needs another task to run, it must wait for that task's result.
 
 mod instant;
+mod job;
 mod node;
 mod raft;
 mod simulation;
@@ -31,6 +32,8 @@ use std::time::Duration;
 use super::Elapsed;
 
 pub use instant::Instant;
+pub(super) use job::end_job_with;
+pub use job::work;
 pub use node::Clocks;
 pub use raft::Raft;
 pub use simulation::Simulation;

@@ -9,6 +9,7 @@ use futures_util::future::BoxFuture;
 use madsim::task::JoinHandle;
 use tokio::sync::{mpsc, oneshot};
 
+use super::job::{self, Job};
 use super::{node, sleep, yield_now};
 
 /// Starts a task. The task is boxed, so that madsim's code is not compiled again for each kind of task.
@@ -45,8 +46,6 @@ impl Task {
     }
 }
 
-type Job = Box<dyn FnOnce() + Send + 'static>;
-
 /// Runs jobs in order, like a thread of the normal build. It is a task of the node, and lets other tasks run between two jobs. The task
 /// ends with its node, or when its last handle is dropped and its queue is empty.
 #[derive(Clone, Debug)]
@@ -62,7 +61,7 @@ impl Worker {
                 if !busy.is_zero() {
                     sleep::Sleep::new(busy).await;
                 }
-                if catch_unwind(AssertUnwindSafe(job)).is_err() {
+                if !job::run(job).await {
                     // The panic has been printed. This return drops the queue and all later jobs in it. Code that waits for these jobs
                     // notices that.
                     return;
