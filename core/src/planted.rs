@@ -153,6 +153,8 @@ bugs! {
     EvictBeyondRange = "evict-beyond-range",
     /// Snapshots lack the range of the keys that have left early. After a restart, their retries run again (breaks promise 8).
     SnapshotWithoutEviction = "snapshot-without-eviction",
+    /// A leader bounds neither its entries nor its queue by their time. In an overload, hardly any caller gets an answer in time.
+    AdmitEverything = "admit-everything",
     /// Replicas apply an entry if its term is right, even if its token or position is wrong. After a failed proposal, a leader continues
     /// with the same token (breaks promise 12).
     CountByTerm = "count-by-term",

@@ -34,6 +34,7 @@ mod signals;
 mod output;
 mod listener;
 mod places;
+mod crowd;
 mod refusals;
 mod removal;
 mod usage;

@@ -10,6 +10,7 @@ use lovebird_core::ports::access::Rejection;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
+use super::crowd::Crowd;
 use super::lock;
 use super::refusals::Refusals;
 use super::usage::Usage;
@@ -21,6 +22,7 @@ pub(super) struct Places {
     free: Arc<Semaphore>,
     taken: Mutex<Vec<Arc<Usage>>>,
     waiting: AtomicUsize,
+    pub(super) crowd: Crowd,
     /// Gets the connections that lose their place.
     refusals: Refusals,
 }
@@ -38,7 +40,13 @@ struct Waiting<'a>(&'a Places);
 impl Places {
     pub(super) fn new(count: usize, refusals: Refusals) -> Arc<Places> {
         let free = Arc::new(Semaphore::new(count));
-        Arc::new(Places { free, taken: Mutex::default(), waiting: AtomicUsize::new(0), refusals })
+        Arc::new(Places {
+            free,
+            taken: Mutex::default(),
+            waiting: AtomicUsize::new(0),
+            crowd: Crowd::on(count),
+            refusals,
+        })
     }
 
     pub(super) fn are_awaited(&self) -> bool {

@@ -60,8 +60,11 @@ pub(super) fn guarded(
         let intent = Intent::of(&request);
         let may_be_retry = intent == Intent::Write && request.headers().contains_key(IDEMPOTENCY_KEY);
         async move {
-            let mut response = match checked {
-                Ok(()) => {
+            let places = &visitor.places;
+            let write =
+                (intent == Intent::Write).then(|| places.crowd.admit(places.are_awaited())).transpose();
+            let mut response = match checked.and(write) {
+                Ok(_write) => {
                     turns
                         .run(&visitor.strikes, intent, next.run(request.map(|body| open.receive(body))))
                         .await
@@ -71,15 +74,16 @@ pub(super) fn guarded(
             if let Some(Rejected { reason, text }) = response.extensions_mut().remove() {
                 visitor.count_refusal(reason, &text);
             }
+            // A leader's queue lasts for less than a second.
+            if response.status() == StatusCode::SERVICE_UNAVAILABLE {
+                response.headers_mut().entry(RETRY_AFTER).or_insert(HeaderValue::from_static("1"));
+            }
             // Whatever has stopped this attempt, in whichever route, an earlier one may have run.
             if let Some(OfOneAttempt(failure)) = response.extensions_mut().remove().filter(|_| may_be_retry) {
                 let (head, body) = failure.after_some_effect().into_response().into_parts();
                 response.headers_mut().remove(CONTENT_LENGTH);
                 *response.status_mut() = head.status;
                 *response.body_mut() = body;
-            }
-            if response.status() == StatusCode::SERVICE_UNAVAILABLE {
-                response.headers_mut().entry(RETRY_AFTER).or_insert(HeaderValue::from_static("1"));
             }
             if response.status() == StatusCode::SWITCHING_PROTOCOLS {
                 visitor.usage.keep_busy();

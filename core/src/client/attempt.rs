@@ -33,7 +33,7 @@ use crate::service::encoding::Values;
 /// # }
 /// ```
 ///
-/// Dropping an `Attempt` does not cancel its command.
+/// If you drop an `Attempt`, its command may still take effect.
 pub struct Attempt<S> {
     pub(super) client: Client<S>,
     pub(super) payload: Payload,
@@ -67,7 +67,7 @@ impl<S: Service> Attempt<S> {
     pub async fn outcome(&mut self) -> Result<Committed<S::Reply>, ProposeError> {
         let _calling = match self.pending {
             Some(_) => self.client.core.proposing(),
-            None => self.client.core.accept(false).await?,
+            None => self.client.accept(false).await?,
         };
         let deadline = Instant::now() + self.client.timeout;
         let (encoding, turn) = self.client.turn::<S>().await;

@@ -37,7 +37,7 @@ impl<S: Service> Client<S> {
     /// commands into one message as fit. In the log, other commands of this client may stand between the commands of this call. If the
     /// client's queue becomes full, the client refuses only the commands that do not fit into the queue.
     ///
-    /// If you drop the future, the commands are not cancelled.
+    /// If you drop the future, the commands may still take effect.
     ///
     /// # Errors
     /// [`ProposeError::NotCommitted`] if one of the commands cannot be encoded or is too large. With a [`Client::without_session`] handle,
@@ -45,7 +45,7 @@ impl<S: Service> Client<S> {
     /// commands was sent. All other errors are in the returned list, each in the place of its command. They are the same errors that
     /// [`Client::propose`] returns.
     pub async fn propose_all(&self, proposals: &[S::Proposal]) -> Result<Outcomes<S>, ProposeError> {
-        let _calling = self.core.accept(false).await?;
+        let _calling = self.accept(false).await?;
         let deadline = Instant::now() + self.timeout;
         if proposals.is_empty() {
             return Ok(Vec::new());
@@ -60,7 +60,7 @@ impl<S: Service> Client<S> {
     /// to another thread even if the commands cannot be shared.
     #[doc(hidden)]
     pub async fn propose_owned(&self, proposals: Vec<S::Proposal>) -> Outcomes<S> {
-        let _calling = match self.core.accept(false).await {
+        let _calling = match self.accept(false).await {
             Ok(calling) => calling,
             Err(error) => return proposals.iter().map(|_| Err(error.clone())).collect(),
         };

@@ -116,6 +116,11 @@ impl Callers {
         self.slots[id.0].is_denied
     }
 
+    /// The number of commands that have no outcome yet, or whose callers have not taken it.
+    pub(super) fn count(&self) -> usize {
+        self.slots.len() - self.free.len()
+    }
+
     /// Whether the caller still holds its ticket.
     pub(super) fn has_ticket(&self, id: CallerId) -> bool {
         self.slots[id.0].has_ticket
@@ -176,6 +181,6 @@ impl Callers {
     /// Number of slots, and number of slots in use.
     #[cfg(all(test, not(madsim)))]
     pub(super) fn usage(&self) -> (usize, usize) {
-        (self.slots.len(), self.slots.len() - self.free.len())
+        (self.slots.len(), self.count())
     }
 }

@@ -62,7 +62,7 @@ impl Command {
 
     /// Keeps the reason of a refusal that may outlast the deadline, so that the caller learns it then.
     pub(crate) fn note_refusal(&mut self, refusal: &Refusal) {
-        if matches!(refusal.code, Code::Drained | Code::NoKeysYet | Code::Slowed) {
+        if matches!(refusal.code, Code::Drained | Code::NoKeysYet | Code::Slowed | Code::Overloaded) {
             self.failure = Some(Arc::new(refusal.clone()));
         }
     }

@@ -135,7 +135,7 @@ impl<S: Service> Client<S> {
             );
             return Err(refused(reason));
         }
-        let _calling = self.core.accept(true).await?;
+        let _calling = self.accept(true).await?;
         let deadline = Instant::now() + self.timeout;
         let encoding = self.encoding_of::<S>().await;
         let payload = Payload::of::<S>(encoding, &proposal)?;

@@ -141,7 +141,7 @@ impl<S: Service> Client<S> {
             Ok((number, note)) => Way::Notes(Once::of_items(Once::bound(number, key.request)), note),
             Err(error) => return commands.iter().map(|_| Err(error.clone())).collect(),
         };
-        let _calling = match self.core.accept(true).await {
+        let _calling = match self.accept(true).await {
             Ok(calling) => calling,
             Err(error) => return commands.iter().map(|_| Err(error.clone())).collect(),
         };

@@ -39,6 +39,7 @@
 //! command once or not at all. If you propose it again, it may take effect twice.
 
 mod attempt;
+mod back_off;
 mod batch;
 mod key;
 mod keyed_batch;
@@ -266,13 +267,15 @@ impl<S: Service> Client<S> {
     /// time, their commands take effect in the order in which the futures were first polled. Commands without a session may take effect in
     /// any order.
     ///
-    /// If you drop the future, the command is not cancelled. It may still take effect.
+    /// If the group is busy, the command waits in this client. If it would wait for most of its timeout, the client refuses it at once.
+    ///
+    /// If you drop the future, the command may still take effect. Only a busy group's clients then cancel it.
     ///
     /// # Errors
     /// A table in the [module documentation](self#exactly-once) shows what each error means for the command, and what you can do.
     ///
     /// - [`ProposeError::NotCommitted`]: the command certainly has no effect. Some possible reasons: no leader was found before the
-    ///   timeout, the client's queue was full, the command has more than 16 MiB, or the leader could not decode the command.
+    ///   timeout, the group was overloaded, the command has more than 16 MiB, or the leader could not decode the command.
     /// - [`ProposeError::Unknown`]: the command was sent, but its outcome did not arrive before the timeout. If you call `propose` again,
     ///   the command may take effect twice. To prevent this, use [`Client::attempt`] instead.
     /// - [`ProposeError::Expired`]: the command was sent, but its session has expired. The cluster can no longer tell whether the command
@@ -280,7 +283,7 @@ impl<S: Service> Client<S> {
     /// - [`ProposeError::ReplyGone`]: the command has taken effect, but its reply is no longer available.
     /// - [`ProposeError::Codec`]: the reply could not be delivered. The command has usually taken effect. If not, the error text says so.
     pub async fn propose(&self, proposal: S::Proposal) -> Result<Committed<S::Reply>, ProposeError> {
-        let _calling = self.core.accept(false).await?;
+        let _calling = self.accept(false).await?;
         let deadline = Instant::now() + self.timeout;
         // Find the encoding that the group takes. `turn` keeps the order of the calls that wait for it.
         let (encoding, turn) = self.turn::<S>().await;
@@ -308,6 +311,13 @@ impl<S: Service> Client<S> {
             numbering: self.numbering,
             pending: None,
         })
+    }
+
+    fn accept(
+        &self,
+        has_key: bool,
+    ) -> impl Future<Output = Result<shared::CallGuard<'_>, ProposeError>> + use<'_, S> {
+        self.core.accept(has_key, self.numbering, self.timeout)
     }
 
     /// Queues commands; see [`Ticket::issue`].

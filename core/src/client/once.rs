@@ -182,7 +182,7 @@ impl<S: Service> Client<S> {
         proposal: S::Proposal,
     ) -> Result<Committed<S::Reply>, ProposeError> {
         let (number, note) = key.encode(self.core.shared.options.key_expiry, self.timeout)?;
-        let _calling = self.core.accept(true).await?;
+        let _calling = self.accept(true).await?;
         let deadline = Instant::now() + self.timeout;
         let encoding = self.encoding_of::<S>().await;
         let payload = Payload::of::<S>(encoding, &proposal)?;

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
+use super::back_off::BackOff;
 use super::command::{Command, Numbering};
 use super::command_sender::CommandSender;
 use super::nodes::{Home, KnownNode, Nodes};
@@ -16,7 +18,7 @@ use crate::error::{Cause, ProposeError};
 use crate::peers::pipeline::BusyGroups;
 use crate::ports::queue::{Queue, Queued};
 use crate::ports::runtime::{self, Task};
-use crate::ports::transport::ProposalKind;
+use crate::ports::transport::{ProposalKind, Refusal};
 use crate::write::proposal::SHUTTING_DOWN;
 
 /// The part of a client that does not depend on the service's types.
@@ -31,6 +33,8 @@ pub(super) struct Shared {
     /// Queue and sending task for commands without a session. The client cannot retry these commands, so it waits longer for a slow node.
     /// These commands have their own queue, so they do not delay other commands.
     pub(super) plain_commands: Channel<Command>,
+    /// Those of `commands` and of `plain_commands`.
+    back_offs: [Arc<BackOff>; 2],
     /// Queue and sending task for queries. Queries need no leader and no order.
     pub(super) queries: Channel<PendingQuery>,
     nodes: Arc<Nodes>,
@@ -120,18 +124,27 @@ impl Core {
     /// Like [`Core::new`], for one of several groups that the same handle uses.
     pub(super) fn among(groups: BusyGroups, nodes: Vec<KnownNode>, options: ClientOptions) -> Self {
         let nodes = Arc::new(Nodes::new(nodes, &options));
-        let send = |waiting| {
-            CommandSender::new(waiting, nodes.clone(), groups.clone(), options.session_expiry).run()
+        let back_offs: [Arc<BackOff>; 2] = Default::default();
+        let send = |waiting, back_off: &Arc<BackOff>| {
+            CommandSender::new(
+                waiting,
+                nodes.clone(),
+                groups.clone(),
+                back_off.clone(),
+                options.session_expiry,
+            )
+            .run()
         };
-        let mut commands = Channel::open(&nodes, send);
+        let mut commands = Channel::open(&nodes, |waiting| send(waiting, &back_offs[0]));
         // This task has a session to close.
         commands.task = None;
-        let plain_commands = Channel::open(&nodes, send);
+        let plain_commands = Channel::open(&nodes, |waiting| send(waiting, &back_offs[1]));
         let queries = Channel::open(&nodes, |waiting| QuerySender::new(waiting, nodes.clone()).run());
         Core {
             shared: Arc::new(Shared {
                 commands,
                 plain_commands,
+                back_offs,
                 queries,
                 nodes,
                 options,
@@ -175,24 +188,38 @@ impl Core {
         CallGuard::counted_in(&self.shared.proposing)
     }
 
-    /// Accepts a new call that proposes, unless the client's node shuts down. The node then waits for this call, with all its steps and
-    /// retries.
-    pub(super) async fn accept(&self, has_key: bool) -> Result<CallGuard<'_>, ProposeError> {
+    /// Accepts a new call that proposes, unless the client's node shuts down or the call would wait too long. A node that shuts down later
+    /// waits for this call, with all its steps and retries.
+    pub(super) async fn accept(
+        &self,
+        has_key: bool,
+        numbering: Numbering,
+        timeout: Duration,
+    ) -> Result<CallGuard<'_>, ProposeError> {
         // The count comes first. So either the node sees this caller, or the caller sees the node's flag.
         let proposing = self.proposing();
         let is_draining = self.nodes().home.get().is_some_and(|home| home.is_draining.load(Ordering::SeqCst));
+        let Shared { commands, plain_commands, back_offs, .. } = &*self.shared;
+        let is_plain = !has_key && numbering == Numbering::None;
+        let held = || {
+            if is_plain { plain_commands } else { commands }.waiting.with_callers(|callers| callers.count())
+        };
+        let is_overloaded = back_offs[usize::from(is_plain)].refuses(timeout, held);
         // A client that has ended knows the better reason.
-        if !is_draining || self.nodes().ended().is_some() {
+        if !(is_draining || is_overloaded) || self.nodes().ended().is_some() {
             return Ok(proposing);
         }
         drop(proposing);
         // A caller that retries in a loop must not block its thread.
         runtime::yield_now().await;
-        let reason = SHUTTING_DOWN.to_owned();
+        let (reason, cause) = match is_draining {
+            true => (SHUTTING_DOWN.to_owned(), Cause::Closed),
+            false => (Refusal::overloaded().reason, Cause::Temporary),
+        };
         Err(match has_key {
             // An earlier attempt with this key may have taken effect.
-            true => ProposeError::Unknown { reason, cause: Cause::Closed, has_key },
-            false => ProposeError::NotCommitted { reason, cause: Cause::Closed },
+            true => ProposeError::Unknown { reason, cause, has_key },
+            false => ProposeError::NotCommitted { reason, cause },
         })
     }
 

@@ -31,6 +31,7 @@ pub(super) fn start_writes(
         origin: replica.origin(),
         group: *group,
         consensus: consensus.clone(),
+        log: instance.log.clone(),
         replica: replica.clone(),
         planner: planner.clone(),
         peers: peers.clone(),

@@ -63,6 +63,8 @@ pub(super) struct Monitor {
     began: Instant,
     journal: Journal,
     freshness: Freshness,
+    /// The log index of the last applied record, and the first sample that has shown it.
+    progress: (u64, Option<Instant>),
     /// The open question for the leader's log time.
     clock_question: Option<BoxFuture<'static, Option<ClockAnswer>>>,
     /// The kinds of trouble that the metrics show. `None` before the first sample.
@@ -96,6 +98,7 @@ impl Monitor {
             began: Instant::now(),
             journal: Journal::default(),
             freshness: Freshness::default(),
+            progress: (0, None),
             clock_question: None,
             shown_kinds: None,
             timings: VecDeque::new(),
@@ -227,11 +230,22 @@ impl Monitor {
         };
         let applied = self.instance.replica.position().last.map(|entry| entry.raft_index);
         let since = self.began.until(now).saturating_sub(self.lag_max(status.role));
-        let is_fresh = self.freshness.update(end, applied, since);
+        let is_fresh = self.freshness.update(end, applied, since) | self.is_busy_leader(status, now);
         if self.freshness.seems_late() && self.clock_question.is_none() {
             self.clock_question = Some(self.ask_for_log_time());
         }
         Some(is_fresh)
+    }
+
+    /// Whether this node leads, and keeps applying its own entries. No replica is further, however many of them wait.
+    fn is_busy_leader(&mut self, status: &Status, now: Instant) -> bool {
+        let replica = &self.instance.replica;
+        if self.progress.0 != replica.reached() {
+            self.progress = (replica.reached(), Some(now));
+        }
+        status.role == Role::Leader
+            && self.progress.1.is_some_and(|at| at.until(now) < LAG_MAX)
+            && replica.position().last.is_some_and(|entry| entry.term == status.term)
     }
 
     fn end_of_leaders_log(&self, status: &Status, now: Instant) -> Option<LogEnd> {

@@ -26,6 +26,7 @@ pub mod secret;
 pub mod limits;
 pub mod budget;
 pub(crate) mod queue;
+pub(crate) mod overload;
 #[doc(hidden)]
 pub mod throttle;
 #[doc(hidden)]

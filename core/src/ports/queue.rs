@@ -43,6 +43,11 @@ pub(crate) trait Queued: Sized {
         self.bytes()
     }
 
+    /// What the item counts towards the greatest number in a batch.
+    fn number(&self) -> usize {
+        1
+    }
+
     /// Time at which the item expires if it is still in the queue.
     fn deadline(&self) -> Instant;
 
@@ -207,9 +212,10 @@ impl<T: Queued> Queue<T> {
         self.state().items.front().map(look)
     }
 
-    /// Takes the next items that fit into one batch: at most `bytes_max` bytes and `number_max` items. If the next item alone is larger
-    /// than `bytes_max`, it forms a batch of its own. Items whose deadline has passed are not in the batch. They expire.
+    /// Takes the next items that fit into one batch: at most `bytes_max` bytes, and at most `number_max` by [`Queued::number`]. If the
+    /// next item alone exceeds that, it forms a batch of its own. Items whose deadline has passed are not in the batch. They expire.
     pub(crate) fn take(&self, bytes_max: usize, number_max: usize) -> Vec<T> {
+        let mut number = 0;
         let now = Instant::now();
         let (mut taken, mut expired): (Vec<T>, Vec<T>) = (Vec::new(), Vec::new());
         let mut bytes = 0;
@@ -220,7 +226,7 @@ impl<T: Queued> Queue<T> {
             while let Some(next) = state.items.front() {
                 let fits = taken.first().is_none_or(|first| {
                     bytes + next.bytes() <= bytes_max
-                        && taken.len() < number_max
+                        && number + next.number() <= number_max
                         && next.can_batch_with(first)
                 });
                 if !fits {
@@ -230,6 +236,7 @@ impl<T: Queued> Queue<T> {
                 state.weight -= item.weight();
                 if item.deadline() > now && item.take_out(&mut state.callers) {
                     bytes += item.bytes();
+                    number += item.number();
                     taken.push(item);
                 } else {
                     expired.push(item);
@@ -243,19 +250,28 @@ impl<T: Queued> Queue<T> {
     /// Removes all items whose deadline has passed, and tells their callers. Returns `true` if it has removed an item.
     pub(crate) fn expire(&self) -> bool {
         let now = Instant::now();
-        let expired: Vec<T> = {
-            let mut state = self.state();
-            if state.items.iter().all(|item| item.deadline() > now) {
-                return false;
-            }
-            let (expired, kept): (Vec<_>, Vec<_>) =
-                state.items.drain(..).partition(|item| item.deadline() <= now);
-            state.items = kept.into();
-            state.weight = state.items.iter().map(T::weight).sum();
-            expired
-        };
+        let expired = self.remove_if(|item, _| item.deadline() <= now);
+        let has_expired = !expired.is_empty();
         expired.into_iter().for_each(|item| item.expire(self));
-        true
+        has_expired
+    }
+
+    /// Asks `leaves` once for each item, in their order, and returns those that leave. Their callers must still get an answer.
+    pub(crate) fn remove_if(&self, mut leaves: impl FnMut(&T, &T::Callers) -> bool) -> Vec<T> {
+        let State { items, callers, weight, .. } = &mut *self.state();
+        let Some(first) = items.iter().position(|item| leaves(item, callers)) else { return Vec::new() };
+        let mut rest = items.split_off(first);
+        let mut removed = Vec::from_iter(rest.pop_front());
+        for item in rest {
+            if leaves(&item, callers) { removed.push(item) } else { items.push_back(item) }
+        }
+        *weight -= removed.iter().map(T::weight).sum::<usize>();
+        removed
+    }
+
+    /// The sum of the items' weights.
+    pub(crate) fn weight(&self) -> usize {
+        self.state().weight
     }
 
     /// Calls the function `change` for each item in the queue. This function must not change the weight of an item.

@@ -10,8 +10,8 @@ use super::apply::{Backlog, StepEnd};
 use super::{AppliedEntry, CommittedEntry, Replica};
 use crate::error::Stopped;
 use crate::planted::{self, Bug};
-use crate::ports::runtime;
 use crate::ports::runtime::trace::{self, Point};
+use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::snapshot_store::SnapshotFile;
 
 /// A record that waits for its turn looks at this interval.
@@ -44,13 +44,23 @@ impl Replica {
             };
             // Run one job. Queries can run between two jobs.
             let changes = self.gate().changes.count();
+            let reached = self.reached();
+            let submitted = Instant::now();
             let job = self.run_in_transaction(size, move |machine, applying| {
+                let begun = Instant::now();
                 let applied = backlog.apply_some(applying, machine.as_mut());
+                let took = begun.until(Instant::now());
                 applying.note_receipt();
-                (backlog, applied)
+                (backlog, applied, took)
             });
-            let (rest, applied) = self.watched(job).await?;
+            let (rest, applied, took) = self.watched(job).await?;
             backlog = rest;
+            // While records wait, the turns of queries and of other groups on this thread count, too. For a last job, the wait for the
+            // thread says nothing about its records.
+            if backlog.end != StepEnd::Stalled {
+                let took = if backlog.is_empty() { took } else { submitted.until(Instant::now()) };
+                lock(&self.cost).note(self.reached().saturating_sub(reached), took);
+            }
             self.follow_receipt_check();
             let is_misfit = backlog.end == StepEnd::Stalled && self.park_at_misfit();
             // A wait may last long, and a jump needs the lock to end it. So only a mere pause keeps the lock.

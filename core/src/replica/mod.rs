@@ -23,6 +23,7 @@ mod copy_for_leader;
 pub(crate) mod interpreter;
 mod apply;
 mod drive;
+pub(crate) mod cost;
 pub(crate) mod guard;
 pub(crate) mod migration;
 mod timer;
@@ -256,6 +257,7 @@ pub(crate) struct Replica {
     /// The log time of the last applied entry, and since when the replica has it.
     seen: Mutex<Option<(u64, Instant)>>,
     growth: Growth,
+    cost: Mutex<cost::Cost>,
     snapshot_index: AtomicU64,
     /// Whether consensus is applying the log as a part of its start.
     pub(crate) is_starting: AtomicBool,
@@ -300,6 +302,7 @@ impl Replica {
             applied_index: Progress::default(),
             reached: Progress::default(),
             seen: Mutex::default(),
+            cost: Mutex::default(),
             growth: Growth::new(policy),
             snapshot_index: AtomicU64::new(0),
             is_starting: AtomicBool::new(false),
@@ -386,6 +389,11 @@ impl Replica {
     /// The log index of the last applied record. The rest of its entry may not be applied yet. Every query sees at least this record.
     pub(crate) fn reached(&self) -> u64 {
         self.applying.reached()
+    }
+
+    /// What applying a record has cost lately.
+    pub(crate) fn cost(&self) -> cost::Cost {
+        *lock(&self.cost)
     }
 
     /// Whether the replica is cloning the state, because this node is about to lead as a primary.

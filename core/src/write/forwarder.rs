@@ -16,7 +16,7 @@ use crate::ports::limits::{IDLE_STREAM_TIMEOUT, TIMEOUT_MAX};
 use crate::ports::queue::Queue;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::outcome::{not_committed, unknown};
-use crate::ports::transport::refusal::Refusal;
+use crate::ports::transport::refusal::{Code, Refusal};
 use crate::ports::transport::request_stream::{RequestStream, no_answer};
 use crate::ports::transport::{Endpoint, Outcome, ProposeOpen, ProposeReply, ProposeRequest, TransportError};
 use crate::write::proposal::{Batch, Proposal};
@@ -119,7 +119,7 @@ impl Forwarder {
                 },
                 () = queue.wait(), if free => {
                     runtime::yield_now().await;
-                    if let Some(batch) = Batch::take(&queue, None) {
+                    if let Some(batch) = Batch::take(&queue, None, u32::MAX) {
                         self.send(batch);
                     }
                 }
@@ -166,8 +166,9 @@ impl Forwarder {
         let Some((batch, sent)) = self.stream.in_flight.remove(&reply.id) else { return true };
         self.pipeline.measure(sent);
         // If all senders of a batch have timed out, the leader refuses the batch for this reason. The leader will still accept the next
-        // batch, so the stream stays open.
+        // batch, so the stream stays open. So it does if the leader is only busy.
         let refused = !batch.has_expired()
+            && reply.outcome.code() != Code::Overloaded
             && matches!(reply.outcome, Outcome::NotCommitted(Refusal { retry: true, .. }));
         batch.finish(reply.outcome);
         !refused

@@ -3,7 +3,7 @@
 //! 1. The [`propose_server`] receives commands from a client or another node, and checks them. Each [`proposal`] then waits in the node's
 //!    queue.
 //! 2. On a follower, the [`forwarder`] sends the queued proposals to the leader.
-//! 3. On the leader, the [`proposer`] combines all queued proposals into one entry. The [`leader_state`] decides which commands may enter
+//! 3. On the leader, the [`proposer`] combines queued proposals into one entry. The [`leader_state`] decides which commands may enter
 //!    the log. In the primary-backup model, the leader also executes the clients' requests, and the log gets the results. The [`planner`]
 //!    runs this work on the right thread. The [`pipeline`](crate::peers::pipeline) limits the entries in flight.
 //!

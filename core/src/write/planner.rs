@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 
 use crate::error::Stopped;
 use crate::ports::runtime::lock;
-use crate::ports::runtime::{Instant, Worker};
+use crate::ports::runtime::{self, Instant, Worker};
 use crate::replica::stop::Stop;
 use crate::service::Model;
 use crate::service::panics::panic_text;
@@ -130,7 +130,7 @@ impl Planner {
             match planned {
                 Ok(planned) => {
                     // An error means that the leadership has ended. The plan is then dropped, and its callers get the outcome `Unknown`.
-                    let _ = done.send(planned);
+                    runtime::end_job_with(move || drop(done.send(planned)));
                 }
                 Err(panic) => {
                     stop.set(Stopped::Internal(format!("cannot plan a batch: {}", panic_text(&*panic))));

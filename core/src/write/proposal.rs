@@ -1,7 +1,7 @@
 //! A proposal is a group of records that one sender sent together. A node combines queued proposals into batches.
 //!
-//! A proposal leaves the node's queue only once. The node refuses a queued proposal if the proposal's deadline has passed, or if the node
-//! has stopped. A leader sends all other proposals to consensus, and a follower sends them to the leader. If a proposal then fails, the
+//! A proposal leaves the node's queue only once. The node refuses a queued proposal if the proposal's deadline has passed, if its sender
+//! has left, if the group is overloaded, or if the node has stopped. A leader sends all other proposals to consensus, and a follower sends them to the leader. If a proposal then fails, the
 //! node does not queue it again, because later proposals may have overtaken it. Instead, the client sends the proposal again in the right
 //! order.
 
@@ -11,6 +11,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::sync::mpsc;
 
+use crate::format::link::LinkId;
+use crate::format::record::{Number, records_in};
 use crate::monitoring::InFlightCommands;
 use crate::ports::budget::{Account, Reservation};
 use crate::ports::limits::ITEM_BYTES;
@@ -56,12 +58,20 @@ impl Queued for Proposal {
         self.batch.len() + self.count as usize * ITEM_BYTES
     }
 
+    fn number(&self) -> usize {
+        self.count as usize
+    }
+
     fn deadline(&self) -> Instant {
         self.deadline
     }
 
     fn can_batch_with(&self, first: &Self) -> bool {
         self.codec == first.codec && self.kind == first.kind
+    }
+
+    fn take_out(&self, (): &mut ()) -> bool {
+        self.sender.replies.as_ref().is_some_and(|replies| !replies.is_closed())
     }
 
     fn refuse(self, _: &Queue<Self>, reason: &str) {
@@ -74,9 +84,33 @@ impl Queued for Proposal {
 }
 
 impl Proposal {
-    fn finish(mut self, outcome: Outcome) {
+    pub(super) fn finish(mut self, outcome: Outcome) {
         self.sender.reply(outcome);
     }
+
+    fn first_number(&self) -> Option<Number> {
+        Some(records_in(&self.batch).next()?.ok()?.number)
+    }
+
+    /// Whether a busy leader may take only the first of these records.
+    pub(super) fn may_be_divided(&self) -> bool {
+        self.first_number().is_some_and(may_end_before)
+    }
+
+    /// Whether a busy leader may refuse this proposal. Openings cost nothing. A leader's task and a link send one thing after the other,
+    /// and would starve if they had to compete with a crowd.
+    pub(super) fn may_be_put_off(&self) -> bool {
+        self.kind == ProposalKind::Commands
+            && self.only_in_term.is_none()
+            && self.first_number().and_then(LinkId::of).is_none()
+    }
+}
+
+/// Whether an entry may end before the record with this number, in the middle of a proposal. Records without a session may be one call's
+/// batch, which is committed as a whole. A link's records are one, too.
+#[inline]
+pub(super) fn may_end_before(number: Number) -> bool {
+    number.session != 0 && LinkId::of(number).is_none()
 }
 
 /// The sender of a proposal. Each sender gets exactly one reply. If a `Sender` is dropped without a reply, the outcome is `Unknown`. This
@@ -175,6 +209,8 @@ pub(crate) struct Batch {
     pub(crate) batch: Bytes,
     /// Number of records.
     pub(crate) count: u32,
+    /// The most commands that should enter the log.
+    pub(crate) records_max: u32,
     /// The codec of the records.
     pub(crate) codec: u8,
     /// Whether the records are commands or session openings.
@@ -182,11 +218,11 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    /// Takes queued proposals, up to a full batch. Returns `None` if the queue is empty.
+    /// Takes queued proposals, up to a full batch or `records_max` records. Only a single proposal exceeds these. Returns `None` if the queue is empty.
     ///
     /// `term` is that of the entry which the batch becomes, or `None` if the batch is forwarded.
-    pub(crate) fn take(queue: &Queue<Proposal>, term: Option<u64>) -> Option<Batch> {
-        let mut proposals = queue.take(BATCH_BYTES_MAX, usize::MAX);
+    pub(crate) fn take(queue: &Queue<Proposal>, term: Option<u64>, records_max: u32) -> Option<Batch> {
+        let mut proposals = queue.take(BATCH_BYTES_MAX, records_max as usize);
 
         // This refusal is not final, because it says nothing about an earlier attempt. A later leader may still commit that.
         let is_outdated =
@@ -207,7 +243,7 @@ impl Batch {
             }
             records.freeze()
         };
-        Some(Batch { proposals, batch: records, count, codec, kind })
+        Some(Batch { proposals, batch: records, count, records_max, codec, kind })
     }
 
     /// Returns the longest remaining timeout among the senders of this batch. If the batch had the shortest timeout instead, the leader
@@ -236,7 +272,7 @@ impl Batch {
 #[cfg(all(test, not(madsim)))]
 mod tests {
     use super::*;
-    use crate::format::record::{Number, push_record};
+    use crate::format::record::push_record;
     use crate::format::reply::push_reply;
     use crate::ports::transport::Part;
 
@@ -271,9 +307,9 @@ mod tests {
         let (b, at_b) = proposal(b"bb", MINUTE);
         queue.push(a);
         queue.push(b);
-        let batch = Batch::take(&queue, None).unwrap();
+        let batch = Batch::take(&queue, None, u32::MAX).unwrap();
         assert_eq!(batch.count, 2);
-        assert!(Batch::take(&queue, None).is_none());
+        assert!(Batch::take(&queue, None, u32::MAX).is_none());
         let mut replies = BytesMut::new();
         push_reply(&mut replies, Ok(b"first"));
         push_reply(&mut replies, Ok(b"second"));
@@ -298,7 +334,7 @@ mod tests {
         let gone = Part { count: 1, outcome: Outcome::ReplyGone { index: 3 } };
         let new =
             Part { count: 2, outcome: Outcome::Committed { first_index: 9, replies: replies.freeze() } };
-        Batch::take(&queue, None).unwrap().finish(Outcome::Parts(vec![gone.clone(), new]));
+        Batch::take(&queue, None, u32::MAX).unwrap().finish(Outcome::Parts(vec![gone.clone(), new]));
         let Some(Outcome::Parts(parts)) = outcome(at_a) else { panic!("not in parts") };
         assert_eq!(parts[0], gone);
         assert!(matches!(parts[1], Part { count: 1, outcome: Outcome::Committed { first_index: 9, .. } }));
@@ -309,12 +345,13 @@ mod tests {
     #[test]
     fn openings_and_commands_do_not_share_a_batch() {
         let queue = Queue::default();
-        queue.push(proposal(b"a", MINUTE).0);
+        let (command, _at_command) = proposal(b"a", MINUTE);
+        queue.push(command);
         let (mut opening, _at_opening) = proposal(b"o", MINUTE);
         opening.kind = ProposalKind::Openings;
         queue.push(opening);
-        assert_eq!(Batch::take(&queue, None).unwrap().kind, ProposalKind::Commands);
-        assert_eq!(Batch::take(&queue, None).unwrap().kind, ProposalKind::Openings);
+        assert_eq!(Batch::take(&queue, None, u32::MAX).unwrap().kind, ProposalKind::Commands);
+        assert_eq!(Batch::take(&queue, None, u32::MAX).unwrap().kind, ProposalKind::Openings);
     }
 
     #[test]
@@ -322,7 +359,7 @@ mod tests {
         let queue = Queue::default();
         let (a, at_a) = proposal(b"a", Duration::ZERO);
         queue.push(a);
-        assert!(Batch::take(&queue, None).is_none());
+        assert!(Batch::take(&queue, None, u32::MAX).is_none());
         assert!(matches!(outcome(at_a), Some(Outcome::NotCommitted { .. })));
         let (b, at_b) = proposal(b"b", Duration::ZERO);
         queue.push(b);
@@ -331,11 +368,24 @@ mod tests {
     }
 
     #[test]
+    fn a_batch_has_no_proposal_whose_sender_has_left_and_no_more_records_than_asked() {
+        let queue = Queue::default();
+        let mut waiting = Vec::new();
+        for (count, has_left) in [(5, false), (1, true), (2, false), (1, false), (1, false)] {
+            let (proposal, replies) = proposal(b"a", MINUTE);
+            queue.push(Proposal { count, ..proposal });
+            waiting.extend((!has_left).then_some(replies));
+        }
+        let counts = std::iter::from_fn(|| Batch::take(&queue, None, 3)).map(|batch| batch.count);
+        assert_eq!(Vec::from_iter(counts), [5, 3, 1]);
+    }
+
+    #[test]
     fn a_proposal_dropped_without_a_reply_has_an_unknown_outcome() {
         let queue = Queue::default();
         let (a, at_a) = proposal(b"a", MINUTE);
         queue.push(a);
-        drop(Batch::take(&queue, None));
+        drop(Batch::take(&queue, None, u32::MAX));
         assert!(matches!(outcome(at_a), Some(Outcome::Unknown { .. })));
     }
 

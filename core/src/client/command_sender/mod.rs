@@ -3,7 +3,7 @@
 //! Each client has one task for commands with a session or a key, and one for all other commands. Each task has one stream to one node at a
 //! time. The task puts the queued commands into one message. Several messages can be in flight ([`Pipeline`]). If a command must be retried
 //! or its outcome is unknown, the task stops sending new commands. The task then waits until all messages in flight have an answer, or
-//! until the stream breaks. Then the task opens a new stream, perhaps to the next node. Some commands still have no outcome. The task
+//! until the stream breaks. Then the task opens a new stream, perhaps to the next node, or [backs off](BackOff) if the leader is only busy. Some commands still have no outcome. The task
 //! handles them by these rules:
 //!
 //! - If a command of the client's own session may have entered the log, the task sends it again with its old number, before any new
@@ -30,6 +30,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use smallvec::SmallVec;
 
+use super::back_off::{BackOff, Round};
 use super::callers::{CallerId, Delivery, SHORT_REPLY_BYTES_MAX};
 use super::command::{Command, Numbering, number, timeout_for};
 use super::{Denials, Nodes, millis, read_opened};
@@ -42,7 +43,7 @@ use crate::ports::limits::IDLE_STREAM_TIMEOUT;
 use crate::ports::queue::{Queue, Queued};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::outcome::{Pieces, not_committed, unknown};
-use crate::ports::transport::refusal::Refusal;
+use crate::ports::transport::refusal::{Code, Refusal};
 use crate::ports::transport::request_stream::RequestStream;
 use crate::ports::transport::{
     Endpoint, Outcome, ProposalKind, ProposeOpen, ProposeReply, ProposeRequest, TransportResult,
@@ -73,6 +74,7 @@ pub(super) struct CommandSender {
     waiting: Arc<Queue<Command>>,
     nodes: Arc<Nodes>,
     busy_groups: BusyGroups,
+    back_off: Arc<BackOff>,
     denials: Denials,
     expiry: Duration,
     session: Option<u64>,
@@ -139,6 +141,8 @@ struct Stream {
     messages: RequestStream<ProposeRequest, ProposeReply, Message>,
     /// Whether a message on this stream has failed. If a message has failed, the client sends no new commands on this stream.
     failed: bool,
+    /// Whether a busy leader has put commands off. They go again on this stream, because another node would not help.
+    is_put_off: bool,
     /// Commands to send again.
     again: Vec<Command>,
     version: KnownVersion,
@@ -149,12 +153,14 @@ impl CommandSender {
         waiting: Arc<Queue<Command>>,
         nodes: Arc<Nodes>,
         busy_groups: BusyGroups,
+        back_off: Arc<BackOff>,
         expiry: Duration,
     ) -> Self {
         CommandSender {
             waiting,
             nodes,
             busy_groups,
+            back_off,
             denials: Denials::default(),
             expiry,
             session: None,
@@ -210,14 +216,9 @@ impl CommandSender {
     async fn serve(&mut self, endpoint: &Arc<dyn Endpoint>) -> Result<(), TryNextNode> {
         let mut stream = self.open(endpoint).await?;
         self.denials.clear();
-        self.drop_abandoned();
-        // The commands without an outcome go first, with their old numbers.
-        if let (Some(session), false) = (self.session, self.in_flight.is_empty()) {
-            crate::sometimes!("a client retries unanswered commands");
-            self.send_again(&mut stream, session);
-        }
+        self.send_again(&mut stream);
         let result = self.exchange(&mut stream).await;
-        self.recover(stream);
+        self.recover(&mut stream);
         result
     }
 
@@ -273,6 +274,10 @@ impl CommandSender {
             }
             // Even after a failure, wait for the messages in flight: their answers spare their callers an unknown outcome.
             if stream.messages.in_flight.is_empty() && (stream.failed || waiting.is_closed()) {
+                if stream.is_put_off && !waiting.is_closed() {
+                    self.back_off(stream).await;
+                    continue;
+                }
                 return if stream.failed { Err(TryNextNode) } else { Ok(()) };
             }
             // New commands wait while the pipeline is full, and while the session or the version in force is not known.
@@ -282,6 +287,7 @@ impl CommandSender {
                 && !stream.failed
                 && !stream.messages.in_flight.values().any(|message| message.opens)
                 && self.window_has_room()
+                && (stream.messages.in_flight.is_empty() || !self.back_off.sends_singly())
                 && !is_asking
                 && !waiting.is_closed();
             tokio::select! {
@@ -334,7 +340,8 @@ impl CommandSender {
         if numbering == Numbering::Own && self.session.is_none() {
             return self.open_session(stream);
         }
-        let mut commands = self.waiting.take(MESSAGE_BYTES_MAX, MESSAGE_COMMANDS_MAX);
+        let mut commands =
+            self.waiting.take(MESSAGE_BYTES_MAX, MESSAGE_COMMANDS_MAX.min(self.back_off.message_commands()));
         // If no session is open, stop before the first command that needs a session.
         if self.session.is_none()
             && let Some(first) = commands.iter().position(|command| command.numbering == Numbering::Own)
@@ -391,7 +398,9 @@ impl CommandSender {
         }
         // The answer has the outcomes in the order of the commands. Each is final, or makes its command go again.
         let mut pieces = Pieces::new(reply.outcome, message.slots.iter().map(Slot::count).sum());
-        let mut finished = Vec::with_capacity(message.slots.iter().map(Slot::callers).sum());
+        let commands = message.slots.iter().map(Slot::callers).sum();
+        let mut finished = Vec::with_capacity(commands);
+        let was_put_off = std::mem::take(&mut stream.is_put_off);
         for slot in message.slots {
             match slot {
                 Slot::Own(range) => finished.extend(range.filter_map(|sequence| {
@@ -406,6 +415,13 @@ impl CommandSender {
                 }
             }
         }
+        self.back_off.note(Round {
+            sent: message.sent,
+            commands,
+            answered: finished.len(),
+            is_put_off: stream.is_put_off,
+        });
+        stream.is_put_off |= was_put_off;
         self.waiting.deliver(finished);
     }
 
@@ -449,6 +465,7 @@ impl CommandSender {
     ) -> Option<(CallerId, Delivery)> {
         match delivery {
             Delivery::Outcome(Outcome::NotCommitted(refusal @ Refusal { retry: true, .. })) => {
+                stream.is_put_off |= refusal.code == Code::Overloaded;
                 if let Some(command) = self.in_flight.get_mut(sequence) {
                     command.note_refusal(&refusal);
                 }
@@ -481,6 +498,8 @@ impl CommandSender {
     ) -> Option<(CallerId, Delivery)> {
         let again = match &delivery {
             Delivery::Outcome(Outcome::NotCommitted(refusal @ Refusal { retry: true, .. })) => {
+                stream.is_put_off |= refusal.code == Code::Overloaded;
+                stream.failed |= stream.is_put_off;
                 command.note_refusal(refusal);
                 true
             }
@@ -517,6 +536,7 @@ impl Stream {
         Ok(Stream {
             messages,
             failed: false,
+            is_put_off: false,
             again: Vec::new(),
             version: KnownVersion::new(endpoint.clone()),
         })

@@ -6,12 +6,13 @@ use bytes::BytesMut;
 
 use super::in_flight::InFlight;
 use super::{CommandSender, MESSAGE_BYTES_MAX, Message, Slot, Stream, TICK};
+use crate::client::callers::Callers;
 use crate::client::command::{Command, number};
 use crate::planted::{self, Bug};
 use crate::ports::queue::{Queue, Queued};
-use crate::ports::runtime::Instant;
+use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::outcome::unknown;
-use crate::ports::transport::{Outcome, ProposalKind};
+use crate::ports::transport::{Outcome, ProposalKind, Refusal};
 
 /// Timeout for a node's answer to commands that can be sent again. The client doubles this time after each timeout, because the cluster may
 /// be slow.
@@ -28,8 +29,35 @@ impl CommandSender {
         self.answer_timeout.max(of_node)
     }
 
-    /// Sends all commands in flight again, in order. This must happen before any new command is sent.
-    pub(super) fn send_again(&mut self, stream: &mut Stream, session: u64) {
+    /// Takes back the commands that a busy leader has put off, and goes on after a pause. All messages must have their answers.
+    pub(super) async fn back_off(&mut self, stream: &mut Stream) {
+        crate::sometimes!("a client backs off from a busy leader");
+        self.recover(stream);
+        (stream.failed, stream.is_put_off) = (false, false);
+        let (pause, round) = self.back_off.next_round();
+        let until = Instant::now() + pause;
+        loop {
+            // The leader should do no work for a caller who has left, or who will have left when the answer comes.
+            let is_in_vain = |command: &Command, callers: &Callers| {
+                command.deadline <= until + round || !callers.has_ticket(command.caller)
+            };
+            for command in self.waiting.remove_if(is_in_vain) {
+                command.finish(&self.waiting, Outcome::NotCommitted(Refusal::overloaded()));
+            }
+            let left = Instant::now().until(until);
+            if left.is_zero() {
+                return self.send_again(stream);
+            }
+            runtime::sleep(left.min(TICK)).await;
+            self.check_deadlines(None);
+        }
+    }
+
+    /// Sends the commands without an outcome again, in order and with their old numbers. This must happen before any new command is sent.
+    pub(super) fn send_again(&mut self, stream: &mut Stream) {
+        self.drop_abandoned();
+        let Some(session) = self.session.filter(|_| !self.in_flight.is_empty()) else { return };
+        crate::sometimes!("a client retries unanswered commands");
         let lowest = self.in_flight.lowest();
         let (mut batch, mut slots) = (BytesMut::new(), Vec::new());
         for (sequence, command) in self.in_flight.iter() {
@@ -49,11 +77,13 @@ impl CommandSender {
         std::mem::replace(&mut self.in_flight, none).into_commands()
     }
 
-    /// Called when a stream ends. Some commands of the stream may have no outcome yet. The client sends each of them again, or returns an
+    /// Called when a stream ends or pauses. Some commands of the stream may have no outcome yet. The client sends each of them again, or returns an
     /// error to its caller.
-    pub(super) fn recover(&mut self, stream: Stream) {
-        let Stream { messages, mut again, .. } = stream;
-        for slot in messages.in_flight.into_values().flat_map(|message| message.slots) {
+    pub(super) fn recover(&mut self, stream: &mut Stream) {
+        let mut again = std::mem::take(&mut stream.again);
+        for slot in
+            std::mem::take(&mut stream.messages.in_flight).into_values().flat_map(|message| message.slots)
+        {
             match slot {
                 Slot::Own(range) => {
                     for sequence in range {

@@ -50,7 +50,7 @@ impl<S: Service<Proposal: Keyed>> GroupClient<S> {
 }
 
 async fn propose_in_pieces<S: Service>(client: Client<S>, proposals: &[&S::Proposal]) -> Vec<Outcome<S>> {
-    let _calling = match client.core.accept(false).await {
+    let _calling = match client.accept(false).await {
         Ok(calling) => calling,
         Err(error) => return proposals.iter().map(|_| Err(error.clone())).collect(),
     };

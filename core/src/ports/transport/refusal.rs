@@ -43,6 +43,13 @@ impl Refusal {
         Refusal { in_doubt: true, ..Refusal::temporary(reason) }
     }
 
+    /// Creates the refusal of a command that a group has no time for.
+    pub(crate) fn overloaded() -> Self {
+        let reason =
+            "the group is overloaded: it gets more commands than it can apply in time; try again in a second";
+        Refusal::temporary(reason).with_code(Code::Overloaded)
+    }
+
     /// Gives the refusal a code.
     #[must_use]
     pub fn with_code(self, code: Code) -> Self {
@@ -98,6 +105,8 @@ pub enum Code {
     JustSkipped,
     /// The group has skipped many commands of this session, and takes the next ones slowly.
     Slowed,
+    /// The leader has more commands than it can apply in time. Another node would not help.
+    Overloaded,
     /// No caller treats this refusal specially, or only a newer build knows its code.
     Other,
 }

@@ -28,7 +28,7 @@ const LACKS_CALL: &str = "the node or its transport lacks this call: upgrade the
 /// Inside its process, release 0.2.4 appends this, the name of a code, and `]` to a text. The text may travel in that form.
 const TAG: &str = " [refusal: ";
 
-const NAMES: [(Code, &str); 9] = [
+const NAMES: [(Code, &str); 10] = [
     (Code::SessionsFull, "sessions-full"),
     (Code::LimitReached, "limit-reached"),
     (Code::NoReplayFree, "no-replay-free"),
@@ -38,6 +38,7 @@ const NAMES: [(Code, &str); 9] = [
     (Code::VersionNotInForce, "version-not-in-force"),
     (Code::JustSkipped, "just-skipped"),
     (Code::Slowed, "slowed"),
+    (Code::Overloaded, "overloaded"),
 ];
 
 /// The name under which a code travels.

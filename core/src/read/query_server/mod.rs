@@ -20,6 +20,7 @@
 //! new queries, and the client sends them again later.
 
 pub(crate) mod by_reference;
+mod shedding;
 mod waiting;
 
 use std::collections::BTreeSet;
@@ -51,6 +52,7 @@ use crate::replica::{Ask, JobSize, Readable, Replica};
 use crate::service::allowance::Allowance;
 use crate::service::context::Context;
 use crate::service::on_disk::live::Unanswered;
+use shedding::{Arrival, OVERLOADED, Shedding};
 use waiting::{Part, PendingParts, parts};
 
 #[cfg(all(test, not(madsim)))]
@@ -99,6 +101,7 @@ pub(crate) struct QueryServer {
     pub(crate) troubles: LookUp,
     /// Permits for jobs of the replica. The task that asks first gets the first permit.
     jobs: Arc<Semaphore>,
+    shedding: Arc<Shedding>,
 }
 
 impl QueryServer {
@@ -110,7 +113,7 @@ impl QueryServer {
         troubles: LookUp,
     ) -> Self {
         let jobs = Arc::new(Semaphore::new(if replica.store().is_some() { VIEWS_MAX } else { JOBS_MAX }));
-        QueryServer { replica, reads, lease_reads, stop, troubles, jobs }
+        QueryServer { replica, reads, lease_reads, stop, troubles, jobs, shedding: Arc::default() }
     }
 
     /// Serves one stream until the client ends it or the node stops.
@@ -368,18 +371,19 @@ impl Message {
         if let Some(reason) = self.server.replica.reason_not_to_read() {
             return self.fail(parts.into_iter().map(|part| (part, reason.to_owned(), false)).collect()).await;
         }
+        let arrival = self.server.shedding.arrive();
         if self.server.replica.store().is_none() {
-            return self.answer_in_turn(parts).await;
+            return self.answer_in_turn(parts, arrival).await;
         }
         let each = parts.iter().map(|part| part.count).sum::<u32>().div_ceil(VIEWS_OF_MESSAGE);
         let pieces: Vec<_> = parts.into_iter().flat_map(|part| part.split(each)).map(Ok).collect();
         stream::iter(pieces)
-            .try_for_each_concurrent(VIEWS_MAX, |piece| self.answer_in_turn(vec![piece]))
+            .try_for_each_concurrent(VIEWS_MAX, |piece| self.answer_in_turn(vec![piece], arrival))
             .await
     }
 
     /// If necessary, uses several jobs of the replica.
-    async fn answer_in_turn(&self, parts: Vec<Part>) -> Result<(), ClientGone> {
+    async fn answer_in_turn(&self, parts: Vec<Part>, arrival: Arrival) -> Result<(), ClientGone> {
         let parts: Arc<[Part]> = parts.into();
         let mut cursor = Cursor::default();
         let queries = parts.iter().map(|part| u64::from(part.count)).sum();
@@ -388,8 +392,12 @@ impl Message {
         while cursor.part < parts.len() {
             let room = self.replies.reserve().await.map_err(|_| ClientGone)?;
             let job_parts = parts.clone();
+            let Part { deadline, is_cut_short, .. } = parts[cursor.part];
             let answering = async move {
                 let permit = self.server.jobs.clone().acquire_owned().await;
+                if !self.server.shedding.admits(arrival, deadline) {
+                    return Err((OVERLOADED.to_owned(), is_cut_short));
+                }
                 let job = move |mut state: Readable<'_>, context: &Context| {
                     let _permit = permit;
                     let ask: Ask<'_> = &mut |query, answers| state.query(context, query, answers);
@@ -401,7 +409,6 @@ impl Message {
                     .await
                     .map_err(|stopped| (stopped.summary().to_owned(), false))
             };
-            let Part { deadline, is_cut_short, .. } = parts[cursor.part];
             let timed_out = || (self.server.troubles)().explain("timed out while the query ran");
             let result = match self.server.replica.store() {
                 None => answering.await,

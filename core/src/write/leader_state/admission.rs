@@ -10,7 +10,6 @@ use crate::format::once::Once;
 use crate::format::record::{PAYLOAD_BYTES_MAX, RECORD_HEADER_BYTES, RecordRef};
 use crate::planted::{self, Bug};
 use crate::ports::limits::BATCH_BYTES_MAX;
-use crate::ports::runtime::Instant;
 use crate::ports::transport::Outcome;
 use crate::ports::transport::outcome::not_committed;
 use crate::ports::transport::refusal::{Code, Refusal};
@@ -83,11 +82,6 @@ impl LeaderState {
         if outcomes.len() > OUTCOME_BYTES_MAX {
             return Err(Decision::Refused(not_committed(
                 "the outcomes of earlier requests fill the entry; try again",
-            )));
-        }
-        if !outcomes.is_empty() && Instant::now() > self.executes_until {
-            return Err(Decision::Refused(not_committed(
-                "earlier requests took too long to execute; try again",
             )));
         }
         if self.is_poisoned {

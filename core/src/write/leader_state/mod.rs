@@ -39,14 +39,15 @@ use crate::service::panics::contain;
 use crate::session::{KeyBudgets, Opening, Sessions, WhenFull, batch_name};
 use crate::write::door::{Allowance, Door};
 use crate::write::planner::ExecutionTimer;
-use crate::write::proposal::Batch;
+use crate::write::proposal::{Batch, may_end_before};
+use crate::write::proposer::ENTRY_TIME;
 use failing_sessions::FailingSessions;
 use just_skipped::JustSkipped;
 use keys::Keys;
 
-/// Maximum time for which a primary executes requests for one entry. After this time, the primary proposes the entry, so that the callers
-/// get their replies. The remaining requests are refused, and their clients send them again.
-const EXECUTION_MAX: Duration = Duration::from_millis(100);
+/// Maximum time for which a primary executes requests for one entry, if they are slower than the earlier ones. After this time, the primary
+/// proposes the entry, so that the callers get their replies. It puts the remaining requests off.
+const EXECUTION_MAX: Duration = ENTRY_TIME.saturating_mul(2);
 
 /// The leader's working state; see the module documentation.
 pub(crate) struct LeaderState {
@@ -85,6 +86,8 @@ pub(crate) enum Decision {
     Duplicate(Number, Option<Note>),
     /// The record does not enter the log. This variant holds the outcome for the caller.
     Refused(Outcome),
+    /// The entry has no time for the remaining records of the batch. Their client sends them again.
+    PutOff(u32),
 }
 
 impl Decision {
@@ -93,7 +96,7 @@ impl Decision {
     /// another node has become the leader.
     fn needs_confirmation(&self) -> bool {
         match self {
-            Decision::Enter(_) | Decision::Duplicate(..) => false,
+            Decision::Enter(_) | Decision::Duplicate(..) | Decision::PutOff(_) => false,
             Decision::Refused(_) if planted::is(Bug::UnconfirmedVerdict) => false,
             Decision::Refused(outcome) => {
                 !matches!(outcome, Outcome::NotCommitted(Refusal { retry: true, .. }))
@@ -113,6 +116,11 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
+    /// The number of records that enter the log.
+    pub(crate) fn records(&self) -> u32 {
+        self.entry.as_ref().map_or(0, |entry| entry.header.record_count)
+    }
+
     fn without_callers(entry: Entry) -> Plan {
         Plan { batch: Batch::default(), decisions: Vec::new(), entry: Some(entry) }
     }
@@ -220,6 +228,11 @@ impl LeaderState {
         self.version_entry
     }
 
+    /// The log index of the latest record, committed or not.
+    pub(crate) fn last_index(&self) -> u64 {
+        self.last_index
+    }
+
     /// The log time of the latest entry.
     pub(crate) fn time(&self) -> u64 {
         self.time
@@ -325,9 +338,15 @@ impl LeaderState {
         let mut entering = 0;
         let mut needs_confirmation = false;
         let mut allowance = self.door.as_ref().map(Door::allowance);
-        for record in records_in(&batch.batch) {
+        for (place, record) in (0..).zip(records_in(&batch.batch)) {
             let record = record.expect("the propose server has checked the batch");
             let number = record.number;
+            if (entering >= batch.records_max && may_end_before(number)) || self.has_executed_enough(entering)
+            {
+                crate::sometimes!("a leader puts off the rest of a long proposal");
+                decisions.push(Decision::PutOff(batch.count - place));
+                break;
+            }
             // Consecutive commands of one session enter its table together, as a range.
             if !self.open_range.is_some_and(|last| number.continues(last)) {
                 self.close_range();
@@ -381,6 +400,11 @@ impl LeaderState {
         Plan { batch, decisions, entry: Some(entry) }
     }
 
+    #[inline]
+    fn has_executed_enough(&self, entering: u32) -> bool {
+        self.copy.is_some() && entering > 0 && Instant::now() > self.executes_until
+    }
+
     /// Notes that a command has entered the log, so that a second copy of it does not.
     #[inline]
     fn remember(&mut self, record: RecordRef<'_>, index: u64) {
@@ -432,6 +456,7 @@ fn entering_records(batch: &[u8], decisions: &[Decision]) -> Bytes {
             Decision::Duplicate(..) | Decision::Refused(_) => {
                 all.next();
             }
+            Decision::PutOff(_) => break,
         }
     }
     entering.freeze()
@@ -461,6 +486,7 @@ mod tests {
             push_record(&mut records, *number, b"command");
         }
         let queue = Queue::default();
+        let (replies, _outcomes) = tokio::sync::mpsc::unbounded_channel();
         queue.push(Proposal {
             only_in_term: None,
             kind: ProposalKind::Commands,
@@ -468,9 +494,9 @@ mod tests {
             count: numbers.len() as u32,
             codec: Bincode::ID,
             deadline: Instant::now() + Duration::from_secs(60),
-            sender: Sender::new(1, tokio::sync::mpsc::unbounded_channel().0),
+            sender: Sender::new(1, replies),
         });
-        Batch::take(&queue, None).unwrap()
+        Batch::take(&queue, None, u32::MAX).unwrap()
     }
 
     fn state(sessions: Sessions) -> LeaderState {
@@ -502,6 +528,26 @@ mod tests {
                     .time,
                 time
             );
+        }
+    }
+
+    #[test]
+    fn an_entry_puts_off_what_it_has_no_time_for_but_never_divides_commands_without_a_session() {
+        let mut sessions = Sessions::default();
+        let opening = Opening { name: String::new(), expiry_ms: 1000, order: crate::session::Order::Ordered };
+        sessions.open(&opening, 100, WhenFull::Refuse);
+        let own = |sequence| Number { session: 1, sequence, window: sequence as u16 - 1 };
+        for (numbers, decisions) in [
+            (vec![own(1), own(2), own(3), own(4), Number::NONE], "[Enter(2), PutOff(3)]"),
+            (vec![Number::NONE; 5], "[Enter(5)]"),
+            (vec![own(1), Number::NONE, Number::NONE, own(2)], "[Enter(3), PutOff(1)]"),
+        ] {
+            let mut batch = batch(&numbers);
+            batch.records_max = 2;
+            let plan = state(sessions.clone()).plan(batch, 100, &ExecutionTimer::default());
+            assert_eq!(format!("{:?}", plan.decisions), decisions);
+            let entry = plan.entry.unwrap();
+            assert_eq!(records(entry.body).count() as u32, entry.header.record_count);
         }
     }
 

@@ -10,6 +10,7 @@ use futures_util::stream::FuturesOrdered;
 
 use super::outcomes::answer_callers;
 use super::room::Verdict;
+use super::shedding::Workload;
 use super::wakes::WakePace;
 use super::{Proposer, TICK, leads};
 use crate::format::versions::VersionEntry;
@@ -51,6 +52,7 @@ pub(super) struct Leader<'a> {
     /// For each batch in flight: when it was proposed, and the memory that it takes.
     departures: VecDeque<(Instant, usize)>,
     pipeline: Pipeline,
+    workload: Workload<'a>,
     pub(super) pace: WakePace,
     /// The number of skipped records when the working state was made.
     skips: usize,
@@ -82,6 +84,7 @@ impl Proposer {
             in_flight,
             departures,
             pipeline,
+            workload: Workload::of(self),
             pace,
             skips,
             seen,
@@ -115,7 +118,7 @@ impl Leader<'_> {
             let disks_are_full = || !proposer.has_reserve();
             // This call also tells the other groups whether this one is busy, so it happens in each turn.
             let weight = || self.departures.iter().map(|(_, weight)| weight).sum();
-            let has_room = self.pipeline.has_room(self.in_flight.len(), weight);
+            let has_room = self.pipeline.has_room(self.in_flight.len(), weight) && self.workload.has_room();
             let takes_entries = !is_handing_over && (has_room || disks_are_full());
 
             // Commands also wait for the version entry of a new log, and while a migration is tried on the state.
@@ -154,6 +157,7 @@ impl Leader<'_> {
                 // While anything above is held up, look again soon, and answer the commands that have waited too long.
                 () = runtime::sleep(self.pipeline.pause(TICK)), if !takes_timers => {
                     proposer.queue.expire();
+                    self.workload.shed();
                 }
             }
         }
@@ -206,7 +210,9 @@ impl Leader<'_> {
         self.proposer.queue.gather().await;
         // A backup may stop all logs for a moment, to find their ends at one instant.
         self.wait_for_cut().await?;
-        let Some(batch) = Batch::take(&self.proposer.queue, Some(self.term)) else { return Ok(()) };
+        self.workload.shed();
+        let batch = Batch::take(&self.proposer.queue, Some(self.term), self.workload.entry_commands());
+        let Some(batch) = batch else { return Ok(()) };
         // The entry needs room on this disk, and on those of a majority.
         match self.proposer.room_for(batch.kind, batch.batch.len()).await {
             Verdict::Propose => {}
@@ -305,6 +311,7 @@ impl Leader<'_> {
         make: impl FnOnce(&mut LeaderState, &ExecutionTimer) -> Plan + Send + 'static,
     ) -> Result<(), Ended> {
         let _awake = self.proposer.consensus.keep_awake();
+        let begun = (self.proposer.replica.model() == Model::PrimaryBackup).then(Instant::now);
         let planning = self.proposer.planner.plan(self.working.take().ok_or(Ended)?, make);
         // A primary's service may be slow. If the leadership ends, the proposer does not wait for the service.
         let planned = self.proposer.while_leading(self.term, self.watch, planning).await;
@@ -312,6 +319,9 @@ impl Leader<'_> {
             self.proposer.planner.abandon_request();
             return Err(Ended);
         };
+        if let Some(begun) = begun {
+            self.workload.executing.note(plan.records().into(), begun.until(Instant::now()));
+        }
         let needs_new_copy = self.working.insert(working).needs_new_copy();
         crate::sometimes!(
             plan.entry.is_none() && !self.in_flight.is_empty(),
@@ -324,6 +334,7 @@ impl Leader<'_> {
     /// Hands the plan's entry to consensus. If consensus has stopped, the callers get the outcome "not committed".
     pub(super) async fn submit(&mut self, mut plan: Plan) -> Result<(), Ended> {
         let (mut proposed, mut bytes) = (None, plan.batch.batch.len());
+        let records = plan.records();
         if let Some(entry) = plan.entry.take() {
             // A primary's entry may be far larger than its requests.
             bytes = bytes.max(entry.body.len());
@@ -336,7 +347,9 @@ impl Leader<'_> {
             crate::sometimes!("a leader proposes an entry");
         }
         // A plan without an entry waits in line, too: its duplicates need the replies of the entries before it.
-        self.departures.push_back((Instant::now(), pipeline::weight(bytes, plan.batch.count as usize)));
+        let now = Instant::now();
+        self.workload.add(records, self.working.as_ref().map_or(0, LeaderState::last_index), now);
+        self.departures.push_back((now, pipeline::weight(bytes, plan.batch.count as usize)));
         self.in_flight.push_back(Box::pin(async move {
             match proposed {
                 Some(proposed) => (plan, Some(proposed.outcome().await)),

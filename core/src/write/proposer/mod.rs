@@ -6,8 +6,8 @@
 //! 1. The proposer creates a new token and proposes the barrier.
 //! 2. The proposer waits until *this node* has applied the barrier. While applying the barrier, the replica copies the state for the
 //!    leader. The proposer continues with this copy ([`LeaderState`]), and continues log time ([`crate::raft::log_time::rules`]).
-//! 3. The proposer combines all queued proposals that may enter the log into one entry. The entry gets the token and the next position. The
-//!    proposer does not wait for the result of an entry before it makes the next entry.
+//! 3. The proposer combines queued proposals that may enter the log into one entry, as far as it has time for them ([`shedding`]).
+//!    The entry gets the token and the next position. The proposer does not wait for the result of an entry before it makes the next entry.
 //! 4. The proposer drops the working state after a failure, a change of leadership, or a panic of a primary's service. Then the proposer
 //!    starts again with a new token.
 //!
@@ -25,6 +25,7 @@ mod leader;
 mod outcomes;
 mod room;
 mod seen_time;
+mod shedding;
 mod wakes;
 
 use std::pin::pin;
@@ -38,6 +39,7 @@ use crate::history::backups::Backups;
 use crate::members::hand_over::ProposalPause;
 use crate::members::version_upgrade::VersionUpgrade;
 use crate::peers::Peers;
+use crate::ports::log_store::LogStore;
 use crate::ports::queue::Queue;
 use crate::ports::runtime;
 use crate::ports::transport::{ProposeOpen, Role};
@@ -47,6 +49,7 @@ use crate::write::door::Door;
 use crate::write::forwarder::{End, forward_queued};
 use crate::write::planner::Planner;
 use crate::write::proposal::Proposal;
+pub(super) use shedding::ENTRY_TIME;
 
 /// Interval at which proposals are checked for timeouts.
 const TICK: Duration = Duration::from_millis(20);
@@ -81,6 +84,7 @@ pub(crate) struct Proposer {
     pub(crate) origin: ClusterId,
     pub(crate) group: GroupId,
     pub(crate) consensus: Consensus,
+    pub(crate) log: Arc<dyn LogStore>,
     pub(crate) replica: Arc<Replica>,
     pub(crate) planner: Arc<Planner>,
     pub(crate) peers: Arc<Peers>,

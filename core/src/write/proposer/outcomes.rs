@@ -9,7 +9,7 @@ use crate::format::record::{Number, records_in};
 use crate::format::reply::{MESSAGE_REPLY_BYTES_MAX, leading_replies, split_replies};
 use crate::planted::{self, Bug};
 use crate::ports::transport::outcome::{joined, not_committed, unknown};
-use crate::ports::transport::{Outcome, Part};
+use crate::ports::transport::{Outcome, Part, Refusal};
 use crate::raft::ProposeFailure;
 use crate::replica::AppliedEntry;
 use crate::replica::Replica;
@@ -45,7 +45,8 @@ pub(super) fn answer_callers(
     let mut last_batch = None;
     for decision in plan.decisions {
         let first = position;
-        position += if let Decision::Enter(count) = decision { count as usize } else { 1 };
+        position +=
+            if let Decision::Enter(count) | Decision::PutOff(count) = decision { count as usize } else { 1 };
         match decision {
             Decision::Enter(count) => {
                 let can_ask_again = |record: u32| has_session.get(first + record as usize) == Some(&true);
@@ -57,6 +58,9 @@ pub(super) fn answer_callers(
                 parts.push(Part { count: 1, outcome });
             }
             Decision::Refused(outcome) => parts.push(Part { count: 1, outcome }),
+            Decision::PutOff(count) => {
+                parts.push(Part { count, outcome: Outcome::NotCommitted(Refusal::overloaded()) })
+            }
         }
     }
     assert_eq!(position, plan.batch.count as usize, "the leader decides about each record of a batch");
