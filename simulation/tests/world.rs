@@ -152,6 +152,28 @@ fn the_runs_for_keys_repeat_batches_and_end_with_room_for_fresh_keys() {
 }
 
 #[test]
+fn storms_beside_a_lost_disk_keep_each_promise_and_repeat_exactly() {
+    let folder = tempfile::tempdir().unwrap();
+    let plan = save(folder.path(), &["SlowCommands", "Keys"], &["storm", "lost disk", "storm"]);
+    let parts = ["\"storm\": 2", "commands served in storms", "a second process gave the same"];
+    assert_prints(&["replay", "--plan", &plan], 0, &parts);
+}
+
+/// These seeds offer ten times the capacity, and the first one has shards.
+#[test]
+fn the_capacity_is_served_in_a_storm_also_with_a_far_or_congested_member() {
+    let parts = ["3 overload drill", "1 groups beside a storm", "1 far members", "1 congested members"];
+    assert_prints(&["overload", "--seeds", "3", "--from", "18"], 0, &parts);
+}
+
+#[cfg(feature = "planted")]
+#[test]
+fn a_leader_that_admits_everything_is_found() {
+    let arguments = ["overload", "--seeds", "1", "--from", "18", "--bug", "admit-everything"];
+    assert_prints(&arguments, 1, &["the incident \"overload drill\""]);
+}
+
+#[test]
 fn cluster_recovers_from_a_changed_build_a_failing_caller_and_missing_volumes() {
     let folder = tempfile::tempdir().unwrap();
     let incidents = ["changed build", "failing caller", "missing volumes"];

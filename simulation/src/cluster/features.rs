@@ -53,6 +53,10 @@ pub(super) fn apply(config: &mut Config, env: &Environment, state: &NodeState, r
     if has(Feature::DefaultTimeouts) {
         config.has_fast_failover = is_fast_in_drill(env.seed, state.id);
     }
+    if has(Feature::SlowCommands) {
+        // Simulated time passes only in the job of a worker.
+        config.applies_in_place = false;
+    }
     if has(Feature::NoRepair) {
         config.repairs = false;
     }

@@ -65,7 +65,7 @@ const WITH_FEEDS: &[Bug] = &[
     Bug::ShareOneWindow,
 ];
 
-/// Bugs that show only with a state on disk, in a repair, in a restore, at a failed record or with keys. Each comes with
+/// Bugs that show only with a state on disk, in a repair, in a restore, at a failed record, with keys or under overload. Each comes with
 /// the preset that searches for it.
 const IN_PRESETS: &[(Bug, &str)] = &[
     (Bug::PositionOutsideTransaction, "world-stores"),
@@ -86,6 +86,7 @@ const IN_PRESETS: &[(Bug, &str)] = &[
     (Bug::ForgetLease, "world-failover"),
     (Bug::TrustWholeLease, "world-failover"),
     (Bug::WaiveForGood, "world-failover"),
+    (Bug::AdmitEverything, "world-overload"),
     (Bug::CutDamagedMiddle, "world-disasters"),
     (Bug::ForgetEmptied, "world-disasters"),
     (Bug::IgnoreRepairRequest, "world-disasters"),

@@ -60,6 +60,10 @@ enum Command {
     Disasters(presets::Options),
     /// Slow down the disks, links and processors of all nodes, and check that they still serve. It uses the service of `disasters`.
     Slow(presets::Options),
+    /// Send storms of slow commands, while nodes crash and links fail. This tests the library with a service of its own.
+    Storms(presets::Options),
+    /// Offer a shard more than it can apply, and check that its capacity is served. This tests the library with a service of its own.
+    Overload(presets::Options),
     /// Run a state on disk through crashes, failing disks and damaged stores. This tests the library with a service and a store of its own.
     Stores(presets::Options),
     /// Run the real SQLite on the simulated disk, through power cuts, bad sectors and full disks. This tests the library with a service of its own.
@@ -117,6 +121,8 @@ pub fn main(scenarios: &[Scenario]) -> ExitCode {
         Command::World(options) => presets::run("world", options),
         Command::Disasters(options) => presets::run("world-disasters", options),
         Command::Slow(options) => presets::run("world-slow", options),
+        Command::Storms(options) => presets::run("world-storms", options),
+        Command::Overload(options) => presets::run("world-overload", options),
         Command::Poison(options) => presets::run("world-poison", options),
         Command::Keys(options) => presets::run("world-keys", options),
         Command::Failover(options) => presets::run("world-failover", options),

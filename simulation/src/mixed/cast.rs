@@ -52,6 +52,9 @@ pub(crate) trait Cast: Send + Sync {
     /// Makes a record give another result when this run of a node applies it. Only a diary in memory does that.
     fn change_record(&self, node: NodeId, run: u64, group: GroupId, index: u64);
 
+    /// From now on, each replica takes this long to apply a command. In primary-backup, the primary takes this long to execute it.
+    fn set_command_time(&self, time: Duration);
+
     /// Whether the workload has commands for this need.
     fn can_meet(&self, group: GroupId, need: Need) -> bool;
 
@@ -107,6 +110,8 @@ pub(crate) trait Visitor {
 #[derive(Clone, Copy)]
 pub(crate) enum Errand {
     Any,
+    /// Any command, sent without a session.
+    WithoutSession,
     /// A command that is repeated with its idempotency key until it has a final result.
     Keyed,
     /// An ordinary command takes its place if the workload cannot meet the need.

@@ -8,6 +8,7 @@
 //! | `script` | draws the features and the incidents of a seed |
 //! | `faults` | the kinds of incidents, one in each file |
 //! | `operator` | follows the advice of the nodes, and runs the tools |
+//! | `load` | offers calls at a fixed rate |
 //! | `check` | the invariants that only such runs can break |
 //! | `scene` | what all of these share |
 //! | `archive`, `tools` | the archive with its archivers, and the folders of backups |
@@ -18,6 +19,7 @@ mod play;
 pub(crate) mod script;
 pub(crate) mod faults;
 mod operator;
+mod load;
 pub(crate) mod check;
 pub(crate) mod scene;
 mod archive;

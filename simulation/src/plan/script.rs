@@ -84,4 +84,6 @@ pub(crate) enum Feature {
     OneByOne,
     /// The nodes keep production's timeouts, against which a drill measures.
     DefaultTimeouts,
+    /// Commands take time while a storm lasts. So no node applies them in place.
+    SlowCommands,
 }

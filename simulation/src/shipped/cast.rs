@@ -128,6 +128,10 @@ impl Cast for RecordedCast {
         }
     }
 
+    fn set_command_time(&self, time: Duration) {
+        *lock(&self.lives.command_time) = time;
+    }
+
     fn can_meet(&self, group: GroupId, need: Need) -> bool {
         self.clients.draw_for(group, Some(need), &mut Rng::new(0, 0)).is_some()
     }
@@ -185,6 +189,7 @@ impl Guest {
         }
         match errand {
             Errand::Any => caller.send(&self.draw(group, None)?, OpKind::Propose).await,
+            Errand::WithoutSession => caller.send(&self.draw(group, None)?, OpKind::NoSession).await,
             Errand::Needed(need) => caller.send(&self.draw(group, Some(need))?, OpKind::Propose).await,
             Errand::Keyed => {
                 let drawn = self.draw(group, None)?;

@@ -15,6 +15,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use lovebird::check::Incident;
 use lovebird::check::engine::Definition;
@@ -53,6 +54,8 @@ pub(super) struct Lives {
     pub(super) requests: Requests,
     /// The records that a changed build has yet to apply. Each has the node, its run, the group's position and the log index.
     pub(super) changed_records: Mutex<BTreeSet<(u64, u64, usize, u64)>>,
+    /// How long a service works for each command.
+    pub(super) command_time: Mutex<Duration>,
     ids: AtomicU64,
     /// A paragraph for each incident that the workload is told of, with its time.
     story: Mutex<Vec<(u64, String)>>,
@@ -83,6 +86,7 @@ impl Lives {
             doomed: Doomed::default(),
             requests: Requests::new(plan),
             changed_records: Mutex::default(),
+            command_time: Mutex::default(),
             ids: AtomicU64::new(0),
             story: Mutex::default(),
             stopped_feeds: Mutex::default(),

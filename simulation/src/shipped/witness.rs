@@ -8,8 +8,10 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use lovebird::check::engine::panics::catch;
 use lovebird::check::engine::{Disturbance, Finding, Kind, Types};
+use lovebird::services::Model;
 use lovebird_core::format::versions::FORK_VERSION;
 use lovebird_core::node::groups::Group;
+use lovebird_core::ports::runtime;
 use lovebird_core::service::context::Context;
 use lovebird_core::service::detached::{Content, Outputs, Place, StateOutline};
 use lovebird_core::service::observed::{Executed, Observer};
@@ -181,6 +183,11 @@ impl Observer for Witness {
         let detail = || format!("{}: {shown}", watch.group().label());
         self.lives.checker.on_event(EventKind::Apply { node, run, index, digest }, detail);
 
+        // A primary has done the work already, when it executed the request.
+        if matches!(content, Content::Command(_)) && watch.group().family.types.model == Model::StateMachine {
+            runtime::work(*lock(&self.lives.command_time));
+        }
+
         let before = std::mem::replace(&mut lock(&self.progress).index, index);
         let disturbance = lock(&self.progress).disturbance.take();
         watch.group().history().confirm(index - 1);
@@ -322,6 +329,7 @@ impl Observer for Witness {
     ) -> Executed {
         let watch = self.watch();
         self.lives.checker.count(|stats| stats.executed += 1);
+        runtime::work(*lock(&self.lives.command_time));
         let group = watch.group();
         let command = catch(|| Ok(execute())).unwrap_or_else(|panic| {
             let shown = unobserved(|| Types::show(group.family.types.proposal, request));

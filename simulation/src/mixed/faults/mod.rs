@@ -31,8 +31,11 @@ pub(crate) mod backup;
 pub(crate) mod archive_trouble;
 pub(crate) mod restore;
 pub(crate) mod reshape;
+mod far_member;
+pub(crate) mod storm;
 pub(crate) mod failover_drill;
 pub(crate) mod slow_drill;
+pub(crate) mod overload_drill;
 
 pub(crate) use crate::mixed::scene::Kind;
 use crate::plan::Rng;
@@ -66,15 +69,15 @@ pub(crate) const KINDS: &[Kind] = &[
 /// These can show no mistake of a user's service, so only the diaries meet them.
 pub(crate) const OF_DIARIES: &[Kind] = &[failing_caller::KIND, changed_build::KIND, missing_volumes::KIND];
 
-/// These assert times, so only their own presets draw them.
-const DRILLS: &[Kind] = &[failover_drill::KIND, slow_drill::KIND];
+/// Only their own presets draw these. A storm makes a run dear, and a drill asserts times.
+const OF_PRESETS: &[Kind] = &[storm::KIND, failover_drill::KIND, slow_drill::KIND, overload_drill::KIND];
 
 /// The address of the clients that incidents bring along.
 pub(crate) const VISITOR: u64 = 140;
 
 impl Kind {
     pub(crate) fn named(name: &str) -> Result<&'static Kind, String> {
-        KINDS.iter().chain(OF_DIARIES).chain(DRILLS).find(|kind| kind.name == name).ok_or_else(|| {
+        KINDS.iter().chain(OF_DIARIES).chain(OF_PRESETS).find(|kind| kind.name == name).ok_or_else(|| {
             let known: Vec<&str> = KINDS.iter().chain(OF_DIARIES).map(|kind| kind.name).collect();
             format!("unknown incident {name:?}: expected one of {}", known.join(", "))
         })

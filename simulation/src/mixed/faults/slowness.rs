@@ -1,6 +1,6 @@
 //! Slow syncs, long round trips, narrow links or little processor time.
 //!
-//! A starved process is paused most of the time, but its work takes no time. So the simulator cannot show overload.
+//! A starved process is paused most of the time, but its work takes no time. Only a [storm](super::storm) shows overload.
 
 use std::pin::pin;
 use std::time::Duration;

@@ -64,6 +64,8 @@ pub(crate) fn draw(preset: &Preset, seed: u64) -> Plan {
         .features
         .retain(|feature| !matches!(feature, Feature::Jobs | Feature::Stops) || preset.incidents.is_empty());
     script.features.extend(preset.features);
+    let of_variants = &mut Rng::new(seed, 62);
+    script.features.extend(preset.variants.iter().filter(|_| of_variants.once_in(3)));
     let drawn = script.features.clone();
     script.features.retain(|feature| match feature {
         Feature::Primary => !drawn.contains(&Feature::OnDisk),
@@ -83,6 +85,10 @@ pub(crate) fn draw(preset: &Preset, seed: u64) -> Plan {
     // Feeds need a directory.
     if drawn.contains(&Feature::Sink) || drawn.contains(&Feature::Jobs) {
         plan.groups.get_or_insert(Groups { count: 0, replicas: None, rebalances: false });
+    }
+    // A drill that measures the capacity must be the only one to use it.
+    if preset.is_drill && drawn.contains(&Feature::SlowCommands) {
+        plan.clients.clear();
     }
     plan.script = Some(script);
 

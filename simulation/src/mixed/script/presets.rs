@@ -8,12 +8,14 @@ pub(crate) struct Preset {
     /// The name of its scenario.
     pub(crate) name: &'static str,
     pub(super) features: &'static [Feature],
+    /// A third of the runs have each of these, even in a drill.
+    pub(super) variants: &'static [Feature],
     pub(super) incidents: &'static [Kind],
     /// A drill asserts times, so nothing else happens in its runs.
     pub(super) is_drill: bool,
 }
 
-const WORLD: Preset = Preset { name: "world", features: &[], incidents: &[], is_drill: false };
+const WORLD: Preset = Preset { name: "world", features: &[], variants: &[], incidents: &[], is_drill: false };
 
 #[cfg(feature = "stores")]
 const OF_DATABASES: &[Kind] = &[
@@ -82,11 +84,26 @@ pub(crate) const PRESETS: &[Preset] = &[
         features: &[Feature::DefaultTimeouts],
         incidents: &[faults::failover_drill::KIND],
         is_drill: true,
+        ..WORLD
     },
     Preset {
         name: "world-slow",
         features: &[Feature::DefaultTimeouts, Feature::FollowsClocks, Feature::SmallLogs],
         incidents: &[faults::slow_drill::KIND],
+        is_drill: true,
+        ..WORLD
+    },
+    Preset {
+        name: "world-storms",
+        features: &[Feature::SlowCommands],
+        incidents: &[faults::storm::KIND],
+        ..WORLD
+    },
+    Preset {
+        name: "world-overload",
+        features: &[Feature::DefaultTimeouts, Feature::SlowCommands],
+        variants: &[Feature::OnDisk, Feature::Primary],
+        incidents: &[faults::overload_drill::KIND],
         is_drill: true,
     },
 ];
