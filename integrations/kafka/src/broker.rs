@@ -45,6 +45,9 @@ const SURVIVOR_TIMEOUT: Duration = Duration::from_millis(100);
 /// The partitions of one request that are looked up at the same time.
 const LOOK_UPS_AT_ONCE: usize = 256;
 
+/// Room for six requests of the largest size.
+const RESERVE_BYTES: usize = 32 << 20;
+
 pub(crate) const GROUP_ID_BYTES_MAX: usize = 1024;
 
 pub(crate) struct Broker {
@@ -55,6 +58,8 @@ pub(crate) struct Broker {
     pub(crate) port: u16,
     /// One permit for each connection.
     pub(crate) places: Semaphore,
+    /// One permit for each byte. Requests that exceed their caller's share of the memory queue here.
+    pub(crate) reserve: Semaphore,
     /// One response at a time may exceed its caller's share of the memory. Otherwise a large message could never be read.
     pub(crate) overdraft: Semaphore,
     pub(crate) epochs: KnownEpochs,
@@ -110,6 +115,7 @@ impl Broker {
             host,
             port,
             places,
+            reserve: Semaphore::new(RESERVE_BYTES),
             overdraft,
             epochs,
             election: Election::default(),

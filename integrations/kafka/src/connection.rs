@@ -1,17 +1,21 @@
 //! Answers the requests of one connection, one after the other. Its memory counts in the node's budget for clients.
 //!
 //! The protocol has no error for a whole request. So a caller that breaks a rule loses its connection, and the node's log says why.
+//!
+//! Nobody loses a connection because memory is short. A request is booked whole before it is read, and waits for the broker's reserve if
+//! it exceeds its caller's share. A response that exceeds the share waits for the overdraft. The holder of the overdraft waits only for its
+//! own caller, so no two connections wait for each other.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use lovebird_core::ports::access::{Action, Caller, CallerRole, Rejection};
-use lovebird_core::ports::budget::{Account, BUSY, Reservation};
+use lovebird_core::ports::budget::{Account, EACH_BYTES, Reservation};
 use lovebird_core::ports::transport::Endpoint;
 use lovebird_transport::admission::Socket;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, SemaphorePermit};
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -25,7 +29,7 @@ use crate::{commits, configs, epochs, metadata, refusals, seek};
 /// Twice the default of Kafka's producers, so that they still get their refusal.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
 
-/// Time for a request to arrive once it has begun, and for the caller to take each piece of a response.
+/// Time for a request to arrive once it has room, and for the caller to take each piece of a response.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
 const PIECE_BYTES: usize = 256 << 10;
 
@@ -55,6 +59,13 @@ impl From<Elapsed> for End {
     fn from(_: Elapsed) -> End {
         End::Rejected(Rejection::Timeout, "the caller is too slow")
     }
+}
+
+/// The memory of a request or a response. Dropping this value frees it.
+struct Room<'a> {
+    _held: Reservation,
+    /// Set if the memory exceeds the caller's share.
+    _turn: Option<SemaphorePermit<'a>>,
 }
 
 struct Connection<'a> {
@@ -96,7 +107,7 @@ pub(crate) async fn serve(broker: Arc<Broker>, stream: Box<dyn Socket>, caller: 
     }
 }
 
-impl Connection<'_> {
+impl<'a> Connection<'a> {
     async fn exchange(&mut self) -> Result<(), End> {
         let drain = &self.broker.drain;
         tokio::select! {
@@ -109,20 +120,9 @@ impl Connection<'_> {
         // The program's rules never see a node, so a node's certificate would get around them.
         let may_read =
             self.caller.role != CallerRole::Node && self.endpoint.authorize(Action::Subscribe).is_ok();
-        let response = {
-            let (frame, _held) = timeout(TRANSFER_TIMEOUT, self.receive()).await??;
-            let (request, mut response) = request::decode(&frame).ok_or(End::Rejected(
-                Rejection::Malformed,
-                "a request is invalid, or of an unknown kind or version",
-            ))?;
-            let view = View { broker: self.broker, may_read, caller: &self.caller };
-            let hurry = Notify::new();
-            tokio::select! {
-                biased;
-                answered = answer(view, &mut self.fetcher, &hurry, request, &mut response) => answered?,
-                () = until_closed(&mut self.stream, &hurry) => return Err(End::Closed),
-            }
-            response.finish()
+        let (response, _room) = {
+            let (frame, _room) = self.receive().await?;
+            self.respond(&frame, may_read).await?
         };
         self.send(&response).await?;
         if may_read {
@@ -144,43 +144,78 @@ impl Connection<'_> {
         }
     }
 
-    /// The buffer grows with the bytes that arrive, not with the length that the caller claims.
-    async fn receive(&mut self) -> Result<(Vec<u8>, Reservation), End> {
-        let length = self.stream.read_u32().await? as usize;
+    async fn receive(&mut self) -> Result<(Vec<u8>, Room<'a>), End> {
+        let broker = self.broker;
+        let length = timeout(TRANSFER_TIMEOUT, self.stream.read_u32()).await?? as usize;
         if length > REQUEST_BYTES_MAX {
             return Err(End::Rejected(
                 Rejection::Malformed,
                 "a request has more than 2 MiB, or uses another protocol",
             ));
         }
-        let (mut frame, mut held) = (Vec::new(), self.account.hold_unchecked(0));
-        while frame.len() < length {
-            let arrived = self.stream.fill_buf().await?;
-            let count = arrived.len().min(length - frame.len());
-            if count == 0 {
-                return Err(End::Closed);
+        let bytes = request::memory_bytes(length);
+        let room = match self.book_in_share(bytes) {
+            Some(room) => room,
+            None => {
+                let turn = broker.reserve.acquire_many(bytes as u32).await.ok();
+                self.book(bytes, turn)
             }
-            if !held.grow(count) {
-                self.fetcher.close_all();
-                held.grow(count).then_some(()).ok_or(End::Rejected(Rejection::Memory, BUSY))?;
+        };
+        let mut frame = vec![0; length];
+        timeout(TRANSFER_TIMEOUT, self.stream.read_exact(&mut frame)).await??;
+        Ok((frame, room))
+    }
+
+    /// Returns the response to a request, once there is room to keep it until the caller has read it.
+    async fn respond(&mut self, frame: &[u8], may_read: bool) -> Result<(Vec<u8>, Room<'a>), End> {
+        let broker = self.broker;
+        let mut turn: Option<SemaphorePermit<'a>> = None;
+        loop {
+            let (request, mut response) = request::decode(frame).ok_or(End::Rejected(
+                Rejection::Malformed,
+                "a request is invalid, or of an unknown kind or version",
+            ))?;
+            let has_effect = request.has_effect();
+            let view = View { broker, may_read, caller: &self.caller };
+            let hurry = Notify::new();
+            tokio::select! {
+                biased;
+                answered = answer(view, &mut self.fetcher, &hurry, request, &mut response) => answered?,
+                () = until_closed(&mut self.stream, &hurry) => return Err(End::Closed),
             }
-            frame.extend_from_slice(&arrived[..count]);
-            self.stream.consume(count);
+            let response = response.finish();
+            if let Some(room) = self.book_in_share(response.len()) {
+                return Ok((response, room));
+            }
+            turn = turn.or_else(|| broker.overdraft.try_acquire().ok());
+            // The response to a change cannot be made again. Its request, or the memory of its consumer group, limits its size.
+            if turn.is_some() || has_effect {
+                let room = self.book(response.len(), turn);
+                return Ok((response, room));
+            }
+            // A waiting response would keep the memory that the node lacks. So it is made again in its turn.
+            drop(response);
+            turn = broker.overdraft.acquire().await.ok();
         }
-        Ok((frame, held))
+    }
+
+    /// Returns `None` if the bytes exceed the caller's share, even without its cursors. A small message always has room.
+    fn book_in_share(&mut self, bytes: usize) -> Option<Room<'a>> {
+        if bytes <= EACH_BYTES {
+            return Some(self.book(bytes, None));
+        }
+        let held = self.account.hold(bytes).or_else(|| {
+            self.fetcher.close_all();
+            self.account.hold(bytes)
+        })?;
+        Some(Room { _held: held, _turn: None })
+    }
+
+    fn book(&self, bytes: usize, turn: Option<SemaphorePermit<'a>>) -> Room<'a> {
+        Room { _held: self.account.hold_unchecked(bytes), _turn: turn }
     }
 
     async fn send(&mut self, response: &[u8]) -> Result<(), End> {
-        let held = self.account.hold(response.len()).or_else(|| {
-            self.fetcher.close_all();
-            self.account.hold(response.len())
-        });
-        let _overdraft = match held {
-            Some(_) => None,
-            None => Some(
-                self.broker.overdraft.try_acquire().map_err(|_| End::Rejected(Rejection::Memory, BUSY))?,
-            ),
-        };
         for piece in response.chunks(PIECE_BYTES) {
             timeout(TRANSFER_TIMEOUT, self.stream.write_all(piece)).await??;
         }

@@ -167,11 +167,25 @@ impl Port {
     /// One connection without a socket, for tests on virtual time and for the fuzzer.
     #[doc(hidden)]
     pub fn in_memory<S: Service>(self, node: &Node<S>, caller: Caller) -> DuplexStream {
+        self.in_memory_many(node, caller, 1).remove(0)
+    }
+
+    /// Like [`Port::in_memory`], for several connections to the same port.
+    #[doc(hidden)]
+    pub fn in_memory_many<S: Service>(
+        self,
+        node: &Node<S>,
+        caller: Caller,
+        count: usize,
+    ) -> Vec<DuplexStream> {
         let (endpoint, node) = (node.endpoint_with(self.rules.clone()), node.access());
         let broker = Broker::new(self, node.clone(), endpoint, format!("node-{}", node.id()), 9092);
-        let (near, far) = tokio::io::duplex(64 << 10);
-        node.attach(runtime::spawn(connection::serve(broker, Box::new(far), caller)));
-        near
+        let connect = |_| {
+            let (near, far) = tokio::io::duplex(64 << 10);
+            node.attach(runtime::spawn(connection::serve(broker.clone(), Box::new(far), caller.clone())));
+            near
+        };
+        (0..count).map(connect).collect()
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod compaction;
 mod failover;
+mod memory;
 
 use std::time::Duration;
 

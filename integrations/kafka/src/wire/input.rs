@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::Each;
 
 /// Maximum number of topics and partitions in one request. It is enough for the commands and the events of all groups of a cluster.
-const ITEMS_MAX: usize = 10_000;
+pub(super) const ITEMS_MAX: usize = 10_000;
 
 /// Names are compared for each partition, so they must be short. Valid ones are shorter still.
 const TOPIC_BYTES_MAX: usize = 1024;

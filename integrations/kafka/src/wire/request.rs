@@ -3,8 +3,11 @@
 use std::collections::BTreeSet;
 
 use super::groups::{Join, Membership};
-use super::input::Input;
+use super::input::{ITEMS_MAX, Input};
 use super::{APIS, Api, Code, Each, Epoch, Response};
+
+/// The memory of a parsed topic or partition, which takes at least four bytes on the wire.
+const ITEM_BYTES: usize = 128;
 
 pub(crate) enum Request<'a> {
     ApiVersions(Code),
@@ -48,6 +51,21 @@ pub(crate) enum Request<'a> {
     CreateTopics(Vec<&'a str>),
 }
 
+impl Request<'_> {
+    /// Whether answering this request a second time would do more than answering it once.
+    pub(crate) fn has_effect(&self) -> bool {
+        matches!(
+            self,
+            Request::OffsetCommit { .. }
+                | Request::DeleteGroups(_)
+                | Request::JoinGroup(_)
+                | Request::SyncGroup { .. }
+                | Request::Heartbeat(_)
+                | Request::LeaveGroup { .. }
+        )
+    }
+}
+
 /// A topic or a broker.
 pub(crate) struct Resource<'a> {
     pub(crate) kind: u8,
@@ -85,6 +103,12 @@ pub(crate) struct Commit<'a> {
     pub(crate) epoch: Option<Epoch>,
     /// A text of the client's own.
     pub(crate) metadata: &'a str,
+}
+
+/// Estimates the memory of a request of this length: the frame, a copy of its texts, and the parsed items. Only a producer's records may
+/// be compressed, and nothing reads them.
+pub(crate) fn memory_bytes(length: usize) -> usize {
+    2 * length + (length / 4).min(ITEMS_MAX) * ITEM_BYTES
 }
 
 /// Also begins the response. Fields after the last one that matters stay unread.
