@@ -5,7 +5,8 @@
 //!
 //! In the table, *memory* means [`Limits::held_bytes`], which all clients share. One connection may use up to a quarter of the memory that
 //! is still free. If this quarter is less than [`EACH_BYTES`], the connection may still use [`EACH_BYTES`]. Connections from other nodes do
-//! not have this limit. Set [`Limits`] with [`NodeBuilder::limits`](crate::NodeBuilder::limits). All other limits are fixed.
+//! not have this limit, and one large message of commands at a time may exceed it.
+//! Set [`Limits`] with [`NodeBuilder::limits`](crate::NodeBuilder::limits). All other limits are fixed.
 //!
 //! The roles come from [certificates](crate::security). A *stranger* has no certificate of this cluster, although the node requires one.
 //! The metric `lovebird_rejections_total` counts refusals.
@@ -26,7 +27,7 @@
 //! | time without a TCP acknowledgement | all | [`UNACKNOWLEDGED_TIMEOUT`] | the node closes the connection |
 //! | open calls and streams | all | memory, [`CALL_BYTES`] each; [`STREAMS_MAX`] on a connection | if no memory is left, the node refuses the call; above [`STREAMS_MAX`], the call waits |
 //! | received bytes that no handler has read yet | all | [`CONNECTION_WINDOW_BYTES`] on a connection, [`STREAM_WINDOW_BYTES`] on a stream, in addition to memory | the caller must wait |
-//! | a message that has only partly arrived | all | memory, and [`MESSAGE_BYTES_MAX`] | the call ends |
+//! | a message that has only partly arrived | all | memory, and [`MESSAGE_BYTES_MAX`] | commands without memory are refused, and retrying is safe; otherwise the call ends |
 //! | commands in one request | client | [`REQUEST_RECORDS_MAX`] | the request is refused |
 //! | queries in one message | client | [`REQUEST_QUERIES_MAX`] | the stream ends |
 //! | queued commands and queries | client | memory | the node refuses new ones; retrying is safe |

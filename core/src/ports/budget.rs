@@ -7,6 +7,8 @@
 //! Subscribers get large messages only from the first half of the budget, so those that never read leave room for commands. They wait
 //! until memory is free. If any other request does not fit, the node refuses it with the error [`BUSY`].
 //!
+//! A message that is large beside an account's share might never fit. So one such message at a time may use the budget's *overdraft*.
+//!
 //! Operators with a certificate share a second budget.
 
 use std::sync::Arc;
@@ -32,13 +34,20 @@ pub struct Budget(Arc<Total>);
 struct Total {
     bytes_max: usize,
     held: AtomicUsize,
+    /// The size of the message that has the overdraft, or 0. It is not part of `held`.
+    overdraft: AtomicUsize,
     refusals: AtomicU64,
 }
 
 impl Budget {
     /// Creates a budget of `bytes_max` bytes.
     pub fn new(bytes_max: usize) -> Self {
-        Budget(Arc::new(Total { bytes_max, held: AtomicUsize::new(0), refusals: AtomicU64::new(0) }))
+        Budget(Arc::new(Total {
+            bytes_max,
+            held: AtomicUsize::new(0),
+            overdraft: AtomicUsize::new(0),
+            refusals: AtomicU64::new(0),
+        }))
     }
 
     /// Creates the account of a new connection.
@@ -59,7 +68,7 @@ impl Budget {
 
     /// Number of bytes held for all connections.
     pub fn held(&self) -> usize {
-        self.0.held.load(Ordering::Relaxed)
+        self.0.held.load(Ordering::Relaxed) + self.0.overdraft.load(Ordering::Relaxed)
     }
 }
 
@@ -93,8 +102,14 @@ impl Account {
 
     /// Reserves `bytes` additional bytes until the result is dropped. If the limit does not allow them, returns `None`.
     pub fn hold(&self, bytes: usize) -> Option<Reservation> {
-        let mut held = Reservation { holder: self.0.clone(), bytes: 0 };
+        let mut held = Reservation { holder: self.0.clone(), bytes: 0, overdraft: 0 };
         held.grow(bytes).then_some(held)
+    }
+
+    /// Like [`Account::hold`], but a large request may take the [overdraft](Reservation::overdraw).
+    pub(crate) fn hold_request(&self, bytes: usize) -> Option<Reservation> {
+        let mut held = Reservation { holder: self.0.clone(), bytes: 0, overdraft: 0 };
+        (held.grow(bytes) || held.overdraw(bytes)).then_some(held)
     }
 
     /// Like [`Account::hold`], but only while half of the budget stays free. Use this for a reader that can do with less.
@@ -118,7 +133,7 @@ impl Account {
     /// Like [`Account::hold`], but ignores the limit. Use this for requests that the node can no longer refuse.
     pub fn hold_unchecked(&self, bytes: usize) -> Reservation {
         self.0.add(bytes);
-        Reservation { holder: self.0.clone(), bytes }
+        Reservation { holder: self.0.clone(), bytes, overdraft: 0 }
     }
 }
 
@@ -127,13 +142,16 @@ impl Holder {
         self.total.bytes_max.saturating_sub(self.total.held.load(Ordering::Relaxed))
     }
 
+    /// The bytes that an account may hold now.
+    fn share(&self) -> usize {
+        EACH_BYTES.max(self.free() / SHARE_DIVISOR)
+    }
+
     /// Whether the limit allows `bytes` additional bytes. If two callers check at the same moment, they may exceed the limit by a little.
     fn fits(&self, bytes: usize) -> bool {
         let held = self.held.load(Ordering::Relaxed);
         // Zero bytes always fit, even if the connection holds more than its share by now.
-        bytes == 0
-            || self.is_trusted.load(Ordering::Relaxed)
-            || held.saturating_add(bytes) <= EACH_BYTES.max(self.free() / SHARE_DIVISOR)
+        bytes == 0 || self.is_trusted.load(Ordering::Relaxed) || held.saturating_add(bytes) <= self.share()
     }
 
     fn add(&self, bytes: usize) {
@@ -152,12 +170,14 @@ impl Holder {
 pub struct Reservation {
     holder: Arc<Holder>,
     bytes: usize,
+    /// Further bytes, if this reservation has the overdraft.
+    overdraft: usize,
 }
 
 impl Reservation {
     /// Number of bytes.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.overdraft
     }
 
     /// Reserves `bytes` additional bytes. If the limit does not allow them, returns `false` and changes nothing.
@@ -181,6 +201,36 @@ impl Reservation {
         fits
     }
 
+    /// Like [`Reservation::grow`], but ignores the limit.
+    pub(crate) fn grow_unchecked(&mut self, bytes: usize) {
+        self.holder.add(bytes);
+        self.bytes += bytes;
+    }
+
+    /// Releases all bytes, and then tries to take the overdraft for a whole message of `bytes` bytes.
+    ///
+    /// The overdraft goes to one message of any size, so that the largest has the same chance as the others. It is not for a message that
+    /// fits once its connection has had its answers, nor for a connection that is beyond its share already.
+    pub fn overdraw(&mut self, bytes: usize) -> bool {
+        self.clear();
+        let overdraft = &self.holder.total.overdraft;
+        let is_taken = bytes > self.holder.share() / 2
+            && self.holder.fits(1)
+            && overdraft.compare_exchange(0, bytes, Ordering::Relaxed, Ordering::Relaxed).is_ok();
+        if is_taken {
+            self.overdraft = bytes;
+        }
+        is_taken
+    }
+
+    /// Releases all bytes.
+    pub fn clear(&mut self) {
+        self.shrink(self.bytes);
+        if std::mem::take(&mut self.overdraft) > 0 {
+            self.holder.total.overdraft.store(0, Ordering::Relaxed);
+        }
+    }
+
     /// Changes the number of held bytes to `bytes`. If `bytes` is larger than before and does not fit, returns `false` and changes nothing.
     pub fn resize(&mut self, bytes: usize) -> bool {
         self.shrink(self.bytes.saturating_sub(bytes));
@@ -197,7 +247,7 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.holder.subtract(self.bytes);
+        self.clear();
     }
 }
 
@@ -230,6 +280,26 @@ mod tests {
         assert!(budget.held() <= (100 << 20) + 100 * EACH_BYTES);
         all.clear();
         assert_eq!(budget.held(), 0);
+    }
+
+    #[test]
+    fn one_large_request_at_a_time_exceeds_its_share_and_holds_up_no_node() {
+        let budget = Budget::new(0);
+        let [first, second, node] = [(); 3].map(|()| budget.account());
+        node.trust();
+        let large = first.hold_request(16 << 20).unwrap();
+        assert_eq!(budget.held(), 16 << 20);
+        assert!(second.hold_request(1 << 20).is_none());
+        assert!(first.hold_request(EACH_BYTES).is_some(), "the connection keeps its share");
+        assert!(node.hold_request(64 << 20).is_some());
+        drop(large);
+        assert!(second.hold_request(1 << 20).is_some());
+
+        let _most = second.hold(EACH_BYTES - 10).unwrap();
+        assert!(second.hold_request(100).is_none(), "a small request waits for the share");
+        let _unread = second.hold_unchecked(100);
+        assert!(second.hold_request(1 << 20).is_none(), "the connection is beyond its share");
+        assert_eq!(budget.held(), EACH_BYTES + 90);
     }
 
     #[test]

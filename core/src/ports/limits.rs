@@ -14,7 +14,7 @@ pub struct Limits {
     /// fewer connections. This limit does not include connections from other nodes, or from operators with a certificate.
     pub connections: usize,
     /// Maximum number of bytes that the node holds for all clients together; see [`crate::ports::budget`]. Choose at least eight times the
-    /// size of your largest command or reply. Otherwise such a command may always time out.
+    /// size of your largest query, answer or reply. Otherwise such a call may always time out.
     ///
     /// This limit does not include bytes that the node has received but not read: up to 32 MiB for each connection.
     ///

@@ -148,8 +148,9 @@ impl Sender {
                         commands.answered();
                     }
                     // Releases the memory of the request, and reserves memory for the reply.
+                    let freed = held.bytes();
                     drop(held);
-                    unread.add(outcome)
+                    unread.add(outcome, freed)
                 }
                 None => outcome,
             };
@@ -176,8 +177,13 @@ impl UnreadReplies {
 
     /// Counts the memory of a reply. If too little memory is left, the sender gets the outcome `Unknown` instead. The sender can ask again
     /// after it has read other replies.
-    fn add(&self, outcome: Outcome) -> Outcome {
+    fn add(&self, outcome: Outcome, freed: usize) -> Outcome {
         let (mut unread, bytes) = (lock(&self.0), reply_bytes(&outcome));
+        // The bytes that its request has `freed` belong to the reply, even if the sender's share has shrunk meanwhile.
+        if bytes <= freed {
+            unread.grow_unchecked(bytes);
+            return outcome;
+        }
         // If the sender has read all earlier replies, a retry would not find more room.
         if unread.grow(bytes) || (unread.bytes() == 0 && unread.grow_beyond_share(bytes)) {
             return outcome;

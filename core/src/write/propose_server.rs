@@ -135,7 +135,7 @@ impl ProposeServer {
 
         // The request counts against its caller's memory until it is answered.
         let bytes = REQUEST_BYTES + request.batch.len() + request.count as usize * ITEM_BYTES;
-        let Some(held) = self.account.hold(bytes) else {
+        let Some(held) = self.account.hold_request(bytes) else {
             crate::sometimes!("a caller's commands exceed its memory");
             return Err(not_committed(self.account.refuse()));
         };

@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::try_join_all;
 use lovebird::clients::ClientOptions;
 use lovebird::limits::Limits;
-use lovebird::{NodeBuilder, connect};
+use lovebird::{NodeBuilder, Read, connect};
 
 use lovebird_tests::harness::ports::free_address;
 use lovebird_tests::in_memory::{Cluster, LONG, Sizes, quick};
@@ -56,8 +57,34 @@ async fn messages_above_the_memory_of_a_connection_do_not_block_their_client() {
     let outcomes = client.propose_all(&vec![(String::new(), 30_000); 100]).await.unwrap();
     assert_eq!(outcomes.iter().flatten().count(), 100);
 
-    client.with_timeout(Duration::from_secs(1)).propose(Sizes::command(3 << 20)).await.unwrap_err();
+    client.propose(Sizes::command(3 << 20)).await.unwrap();
     client.propose(Sizes::command(0)).await.unwrap();
+    node.shutdown().await;
+}
+
+/// Without a session, a broken stream or a dropped reply would show as an unknown outcome.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_that_exceed_the_memory_of_their_node_are_all_served_once() {
+    let address = free_address();
+    let directory = tempfile::tempdir().unwrap();
+    let builder =
+        NodeBuilder::new(Sizes::default).cluster("sizes").id(1).member(1, &address).listen(&address);
+    let builder = builder.limits(Limits::default().with_held_bytes(512 << 10));
+    let node = builder.data_dir(directory.path()).start().await.unwrap();
+    let connected = || connect::<Sizes>("sizes", [address.clone()]).with_timeout(LONG);
+    let client = connected();
+    client.propose(Sizes::command(0)).await.unwrap();
+
+    let clients: Vec<_> = (0..6).map(|_| connected().without_session()).collect();
+    let mut commands = Vec::new();
+    for client in &clients {
+        for bytes in [600 << 10, 0, 40 << 10, 200 << 10] {
+            commands.push(client.propose(Sizes::command(bytes)));
+        }
+    }
+    try_join_all(commands).await.unwrap();
+    let (count, _) = client.query(String::new(), Read::Linearizable).await.unwrap().answer;
+    assert_eq!(count, 25);
     node.shutdown().await;
 }
 

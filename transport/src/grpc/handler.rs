@@ -9,6 +9,7 @@ use tonic::body::Body;
 use tonic::codegen::http::header::{CONTENT_TYPE, HeaderValue};
 use tonic::codegen::http::{Request, Response};
 
+use super::busy;
 use super::connection_limit::{Call, Remote};
 use super::replies::Replies;
 use super::requests::Requests;
@@ -30,6 +31,7 @@ pub(super) async fn answer(
     let bytes_max =
         if method.path.starts_with("Operators/") { OPERATOR_MESSAGE_BYTES_MAX } else { MESSAGE_BYTES_MAX };
     let mut requests = Requests::new(request.into_body(), bytes_max, &remote.account);
+    let refused = (method.path == "Clients/Propose").then(|| requests.drop_proposals_without_room());
     let requests = if method.streams_requests {
         requests.map_err(|status| from_request_status(&status)).boxed()
     } else {
@@ -39,7 +41,10 @@ pub(super) async fn answer(
         while requests.try_next().await?.is_some() {}
         once(Ok(request))
     };
-    let replies = serve(remote.endpoint.clone(), method, requests).await.map_err(to_status)?;
+    let mut replies = serve(remote.endpoint.clone(), method, requests).await.map_err(to_status)?;
+    if let Some(ids) = refused {
+        replies = busy::with_refusals(replies, ids);
+    }
     let mut replies =
         replies.map(|reply| check_reply(reply.map_err(to_status)?).map_err(Status::unavailable)).boxed();
     let mut body = match method.streams_replies {

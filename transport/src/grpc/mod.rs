@@ -1,5 +1,6 @@
 //! gRPC over HTTP/2, for production.
 
+mod busy;
 mod codec;
 mod requests;
 mod client;
