@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use lovebird_core::ports::budget::EACH_BYTES;
+use lovebird_core::ports::budget::{Account, EACH_BYTES, Reservation};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::batch::ITEMS_MAX;
@@ -60,18 +60,23 @@ pub(super) struct Pool {
     free: Arc<Semaphore>,
     /// Each waiting request has a clone.
     waiting: Arc<()>,
+    /// Shows the booked bytes in the node's metric.
+    account: Account,
 }
 
 /// Bytes of a pool. Dropping this value frees them.
-pub(super) struct Booking(OwnedSemaphorePermit);
+pub(super) struct Booking {
+    permit: OwnedSemaphorePermit,
+    shown: Reservation,
+}
 
 impl Budget {
-    pub(super) fn new(bytes: usize) -> Budget {
+    pub(super) fn new(bytes: usize, account: &Account) -> Budget {
         let eighth = bytes / 8;
-        let work = || Pool::new((2 * eighth).min(WORK_POOL_BYTES_MAX));
+        let work = || Pool::new((2 * eighth).min(WORK_POOL_BYTES_MAX), account);
         Budget {
-            ordinary: Lane { bodies: Pool::new(eighth), work: work() },
-            large: Lane { bodies: Pool::new(3 * eighth), work: work() },
+            ordinary: Lane { bodies: Pool::new(eighth, account), work: work() },
+            large: Lane { bodies: Pool::new(3 * eighth, account), work: work() },
         }
     }
 
@@ -99,16 +104,19 @@ fn work_bytes(body: &[u8]) -> usize {
 }
 
 impl Pool {
-    fn new(bytes: usize) -> Pool {
+    fn new(bytes: usize, account: &Account) -> Pool {
         let bytes = bytes.clamp(1, POOL_BYTES_MAX);
-        Pool { bytes, free: Arc::new(Semaphore::new(bytes)), waiting: Arc::new(()) }
+        Pool { bytes, free: Arc::new(Semaphore::new(bytes)), waiting: Arc::new(()), account: account.clone() }
     }
 
     /// Waits until the bytes are free. A request that needs more than the pool has takes all of it, and so runs alone.
     pub(super) async fn book(&self, bytes: usize) -> Booking {
         let _waiting = self.waiting.clone();
         let permit = self.free.clone().acquire_many_owned(bytes.min(self.bytes) as u32).await;
-        Booking(permit.expect("the semaphore is never closed"))
+        Booking {
+            permit: permit.expect("the semaphore is never closed"),
+            shown: self.account.hold_unchecked(bytes),
+        }
     }
 
     pub(super) fn is_awaited(&self) -> bool {
@@ -119,7 +127,8 @@ impl Pool {
 impl Booking {
     /// Frees all but `bytes`.
     pub(super) fn shrink_to(&mut self, bytes: usize) {
-        let spare = self.0.num_permits().saturating_sub(bytes);
-        drop(self.0.split(spare));
+        let spare = self.permit.num_permits().saturating_sub(bytes);
+        drop(self.permit.split(spare));
+        self.shown.shrink(self.shown.bytes().saturating_sub(bytes));
     }
 }

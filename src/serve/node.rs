@@ -53,7 +53,8 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
     let builder = server.finish(builder);
     let (tls, rules) = builder.checked_access()?;
     let pages = web_pages(builder.settings.trusted_origins(), &flags)?;
-    let bodies = Bodies::new(flags.body_bytes as usize, builder.settings.held_bytes());
+    let body_bytes = flags.body_bytes as usize;
+    let held_bytes = builder.settings.held_bytes();
     tls.clone().map(reload_on_hangup).transpose()?;
     let port = server.kafka_port().retentions(|name| builder.kept_history(name));
     let kafka = flags.kafka.bind(port, tls.clone(), rules.clone()).await?;
@@ -125,6 +126,7 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
     }
     #[cfg(feature = "schemas")]
     let (router, access) = super::openapi::publish(document, router, access);
+    let bodies = Bodies::new(body_bytes, held_bytes, &node.access().account_apart());
     let router = routes::guarded(router, batches, access, bodies);
     Ok(handle
         .run(stop_request, |closing| serve(listener, router, closing))

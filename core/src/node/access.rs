@@ -19,6 +19,7 @@ use crate::groups::Groups;
 use crate::history::{NoRetention, Retention};
 use crate::instance::Instance;
 use crate::monitoring::metrics::Metric;
+use crate::ports::budget::Account;
 use crate::ports::extension::Backlog;
 use crate::ports::runtime::{Task, join_all, lock};
 use crate::ports::tenants::Tenants;
@@ -198,6 +199,11 @@ impl NodeAccess {
         let own = self.inner().handler.instance.replica.telemetry().labels.clone();
         let all = labels.iter().fold(own, |all, (key, value)| all.and(key, value));
         all.gauge(Metric(name, help)).set(value);
+    }
+
+    /// An account whose bytes only show in the metric `lovebird_held_bytes`.
+    pub fn account_apart(&self) -> Account {
+        self.inner().handler.budget.account_apart()
     }
 
     /// The node's rules for tenants, which its other ports must apply, too.

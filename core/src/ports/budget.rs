@@ -11,8 +11,8 @@
 //!
 //! Operators with a certificate share a second budget.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use futures_util::stream::{self, Stream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -37,6 +37,8 @@ struct Total {
     /// The size of the message that has the overdraft, or 0. It is not part of `held`.
     overdraft: AtomicUsize,
     refusals: AtomicU64,
+    /// See [`Budget::account_apart`].
+    apart: OnceLock<Budget>,
 }
 
 impl Budget {
@@ -47,6 +49,7 @@ impl Budget {
             held: AtomicUsize::new(0),
             overdraft: AtomicUsize::new(0),
             refusals: AtomicU64::new(0),
+            apart: OnceLock::new(),
         }))
     }
 
@@ -61,6 +64,11 @@ impl Budget {
         }))
     }
 
+    /// Creates an account for a port that limits its memory itself. Its bytes show in [`Budget::held`], but shrink nobody's share.
+    pub fn account_apart(&self) -> Account {
+        self.0.apart.get_or_init(|| Budget::new(usize::MAX)).account()
+    }
+
     /// Returns the number of requests that were refused since the last call.
     pub(crate) fn take_refusals(&self) -> u64 {
         self.0.refusals.swap(0, Ordering::Relaxed)
@@ -68,7 +76,8 @@ impl Budget {
 
     /// Number of bytes held for all connections.
     pub fn held(&self) -> usize {
-        self.0.held.load(Ordering::Relaxed) + self.0.overdraft.load(Ordering::Relaxed)
+        let apart = self.0.apart.get().map_or(0, Budget::held);
+        self.0.held.load(Ordering::Relaxed) + self.0.overdraft.load(Ordering::Relaxed) + apart
     }
 }
 

@@ -9,6 +9,7 @@ use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, EXPECT};
 use axum::http::{HeaderMap, StatusCode};
 use futures_util::StreamExt;
 use lovebird_core::ports::access::Rejection;
+use lovebird_core::ports::budget::{self as shared, Account};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Failure;
@@ -62,7 +63,9 @@ pub(super) async fn read(request: Request) -> Result<Bytes, Failure> {
     let (head, body) = request.into_parts();
     // A program may make a `Call` of a request that has not come through the server.
     let bodies = head.extensions.get::<Arc<Bodies>>().cloned();
-    let bodies = bodies.unwrap_or_else(|| Arc::new(Bodies::new(ORDINARY_BODY_BYTES, usize::MAX)));
+    let bodies = bodies.unwrap_or_else(|| {
+        Arc::new(Bodies::new(ORDINARY_BODY_BYTES, usize::MAX, &shared::Budget::new(0).account()))
+    });
     let announced: Option<usize> =
         head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
     let mut pieces = body.into_data_stream();
@@ -98,8 +101,8 @@ fn is_compressed(headers: &HeaderMap) -> bool {
 }
 
 impl Bodies {
-    pub(super) fn new(bytes_max: usize, budget_bytes: usize) -> Bodies {
-        Bodies { bytes_max, budget: Budget::new(budget_bytes) }
+    pub(super) fn new(bytes_max: usize, budget_bytes: usize, account: &Account) -> Bodies {
+        Bodies { bytes_max, budget: Budget::new(budget_bytes, account) }
     }
 
     /// Collects a body. It books only once the free bytes have arrived, so a client that merely announces a body holds nothing.

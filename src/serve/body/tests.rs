@@ -16,7 +16,7 @@ const MIB: usize = 1 << 20;
 const HOUR: Duration = Duration::from_secs(3600);
 
 fn server() -> Arc<Bodies> {
-    Arc::new(Bodies::new(64 * MIB, Limits::default().held_bytes))
+    Arc::new(Bodies::new(64 * MIB, Limits::default().held_bytes, &shared::Budget::new(0).account()))
 }
 
 /// A request whose body has `count` pieces, each of which follows a pause.
@@ -89,9 +89,22 @@ async fn an_upload_is_not_read_before_its_turn_and_smaller_requests_pass_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn bookings_show_in_the_memory_of_the_node_and_leave_subscribers_theirs() {
+    let node = shared::Budget::new(8 * MIB);
+    let bodies = Arc::new(Bodies::new(64 * MIB, Limits::default().held_bytes, &node.account_apart()));
+    let mut upload = request(&bodies, &text(MIB), 9, Duration::ZERO);
+    upload.headers_mut().remove(CONTENT_LENGTH);
+    let body = read(upload).await.unwrap();
+    assert_eq!(node.held(), 9 * MIB + 32 * MIB);
+    assert!(node.account().hold_spare(MIB).is_some());
+    drop(body);
+    assert_eq!(node.held(), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_slow_sender_is_refused_only_if_it_holds_up_another() {
     // Each body needs more than the whole budget.
-    let bodies = Arc::new(Bodies::new(64 * MIB, 8));
+    let bodies = Arc::new(Bodies::new(64 * MIB, 8, &shared::Budget::new(0).account()));
     let piece = text(128 * KIB);
     let send = |pause| read(request(&bodies, &piece, 100, pause));
     let slow = Duration::from_secs(4);
