@@ -92,6 +92,11 @@ impl Budget {
         }
         Some(self.lane(body.len()).work.book(bytes).await)
     }
+
+    /// Waits until there is room for the work of an import whose body is not in memory.
+    pub(super) async fn book_import(&self) -> Booking {
+        self.large.work.book(WORK_BYTES_MAX).await
+    }
 }
 
 /// Estimates what a body becomes, without parsing it. A value ends at a comma or with its line, and any value may be an item of a batch.

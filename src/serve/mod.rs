@@ -79,6 +79,7 @@ use crate::{Data, Keyed, Node, NodeBuilder, Service, StateMachine};
 pub use app::App;
 use app::Routing;
 pub use batch::Imported;
+pub use body::ImportTurn;
 pub use call::Call;
 pub use command_line::CommandLine;
 use command_line::Mode;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::body::{BodyDataStream, Bytes};
 use axum::extract::Request;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, EXPECT};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use futures_util::StreamExt;
 use lovebird_core::ports::access::Rejection;
@@ -39,6 +40,24 @@ struct Booked {
 impl AsRef<[u8]> for Booked {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
+    }
+}
+
+/// Room in the server's [memory for requests](crate::guide::limits), for a route that streams its body instead of taking a
+/// [`Call`](super::Call). Keep this value while you turn the body into commands.
+#[must_use = "dropping this value frees the room"]
+pub struct ImportTurn {
+    _booking: Option<Booking>,
+}
+
+impl ImportTurn {
+    /// Waits for as much room as an import takes, which is 32 MiB. Wait only after a slow client has sent its body, for example to a file.
+    /// During the turn, do not wait for a second one, nor for a `Call` with a large body.
+    pub async fn wait(head: &Parts) -> ImportTurn {
+        match head.extensions.get::<Arc<Bodies>>() {
+            Some(bodies) => ImportTurn { _booking: Some(bodies.budget.book_import().await) },
+            None => ImportTurn { _booking: None },
+        }
     }
 }
 

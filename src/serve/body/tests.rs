@@ -102,6 +102,18 @@ async fn bookings_show_in_the_memory_of_the_node_and_leave_subscribers_theirs() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_streamed_import_takes_turns_with_uploads() {
+    let bodies = server();
+    let upload = read(request(&bodies, &text(MIB), 9, Duration::ZERO)).await.unwrap();
+    let (head, _) = whole(&bodies, &text(0)).into_parts();
+    let _first = ImportTurn::wait(&head).await;
+    let mut second = ImportTurn::wait(&head).boxed();
+    assert!(timeout(HOUR, &mut second).await.is_err());
+    drop(upload);
+    assert!(timeout(HOUR, second).await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_slow_sender_is_refused_only_if_it_holds_up_another() {
     // Each body needs more than the whole budget.
     let bodies = Arc::new(Bodies::new(64 * MIB, 8, &shared::Budget::new(0).account()));

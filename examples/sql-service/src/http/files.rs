@@ -15,7 +15,7 @@ use lovebird::serve::axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use lovebird::serve::axum::http::request::Parts;
 use lovebird::serve::axum::http::{self, StatusCode};
 use lovebird::serve::axum::response::{IntoResponse, Response};
-use lovebird::serve::{Call, Failure, Parameters};
+use lovebird::serve::{Call, Failure, ImportTurn, Parameters};
 use lovebird::store::Room;
 use sha2::{Digest, Sha256};
 use tokio::sync::mpsc;
@@ -113,7 +113,9 @@ pub(super) async fn load(
     // The task goes on if the client leaves, so that no pieces stay behind.
     let task = tokio::spawn(async move {
         let load = RandomState::new().hash_one(()).cast_signed();
+        let turn = ImportTurn::wait(&head).await;
         let result = replicate(&app, &head, &hash, path, load).await;
+        drop(turn);
         drop(folder);
         // Pieces remain after a failure, and after a repeat under the same key. If this fails too, the next load removes them.
         if let Ok((_, client)) = app.client(&long_call(&head, &hash).await?).await {
