@@ -16,9 +16,7 @@ pub struct Limits {
     /// Maximum number of bytes that the node holds for all clients together; see [`crate::ports::budget`]. Choose at least eight times the
     /// size of your largest query, answer or reply. Otherwise such a call may always time out.
     ///
-    /// This limit does not include bytes that the node has received but not read: up to 32 MiB for each connection.
-    ///
-    /// The built-in server has the same number of bytes again for its HTTP requests.
+    /// The built-in server has the same number of bytes again for its HTTP requests. The guide's page on limits has the bound for all ports.
     pub held_bytes: usize,
 }
 
