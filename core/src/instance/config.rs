@@ -124,8 +124,7 @@ pub struct Config {
     pub build: u64,
     /// A former build whose acknowledged results this one may change. See `lovebird::NodeBuilder::accept_changed_history`.
     pub accepts_changed_history: Option<u64>,
-    /// Interval of the leader's heartbeats. Keep it at a fifth of the election timeout or more: an answer must arrive within it, and
-    /// it grows only together with that timeout.
+    /// Interval of the leader's heartbeats. About a fifth of the election timeout is a good value.
     pub heartbeat: Duration,
     /// Election timeout. If a follower hears nothing from the leader, it stands for election. It first waits for a random time between one
     /// and a half and two election timeouts. Should be several heartbeat intervals. While a disk, a link or the processor is slow, the

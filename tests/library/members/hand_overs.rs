@@ -59,6 +59,26 @@ async fn a_far_node_gets_the_lead_under_load_by_preference() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_idle_leader_hears_a_far_node_and_hands_over_to_it() {
+    let short_heartbeats = Config { heartbeat: Duration::from_millis(20), ..Config::default() };
+    for (config, round_trip_ms) in [(Config::default(), 200), (short_heartbeats, 40)] {
+        let one_way = Fault::Delay(Duration::from_millis(round_trip_ms / 2));
+        let (distance, network) = Firewall::closed(one_way, |message| far_third(message).is_some());
+        distance.open();
+        let mut cluster = Cluster::new(3, Sum::for_node).with_config(config);
+        cluster.network = network;
+        let cluster = cluster.started().await;
+        cluster.make_leader(1).await;
+        cluster.node(1).client().propose(1).await.unwrap();
+        cluster.applied(1).await;
+
+        distance.close();
+        sleep(Duration::from_secs(8)).await;
+        assert_eq!(cluster.node(1).hand_over(Some(3)).await, Ok(3), "at {round_trip_ms} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_leader_takes_the_next_voter_if_the_nearest_does_not_catch_up() {
     let is_stalled = Arc::new(AtomicBool::new(false));
     let stalls = is_stalled.clone();

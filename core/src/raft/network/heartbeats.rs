@@ -19,13 +19,17 @@ use crate::raft::types::Types;
 pub(super) type IdleStream = (mpsc::UnboundedSender<AppendEntriesRequest<Types>>, AppendStream);
 
 impl Connection {
-    /// Gives up after `ttl`. openraft sends one heartbeat at a time, so a lost one would hold up the next ones until an election.
+    /// Gives up soon. openraft sends one heartbeat at a time, so a lost one would hold up the next ones until an election.
+    ///
+    /// The timeout runs on the link's clock, on which a quarter of the election timeout suffices for an answer. The node's own clock
+    /// ignores a far follower that no majority needs, and the leader would never hear that follower while the group is idle.
     pub(super) async fn heartbeat(
         &self,
         request: AppendEntriesRequest<Types>,
-        ttl: Duration,
+        interval: Duration,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
-        let reply = self.peers.patience().timeout(ttl, self.exchange(request)).await;
+        let ttl = interval.max(self.election / 4);
+        let reply = self.link.patience.timeout(ttl, self.exchange(request)).await;
         reply.unwrap_or_else(|_| Err(self.timeout(RPCTypes::AppendEntries, ttl)))
     }
 
