@@ -1,10 +1,16 @@
 //! Reads from the logs of other nodes. Each node purges its own log, so another node may still have a record that this node has purged.
 //!
+//! The first node that has the record serves it, so nobody waits for a far or dead member then.
+//!
 //! Silence is not an answer. A record counts as purged only if a majority of the voters has said so, and each other member has either said
 //! so, too, or has been silent for [`PATIENCE`]. Without that limit, one dead node would keep a subscriber from its new start for good.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
 
 use crate::client::history::ask_node;
 use crate::collections::SmallMap;
@@ -45,19 +51,20 @@ pub(super) enum Content {
 }
 
 /// The result of a search for a record in the other logs.
-pub(super) struct RecordHolders {
-    /// The nodes that have the record.
-    pub(super) holders: Vec<Holder>,
-    /// Some of the other nodes may have purged the record, too. This field is the lowest log index that any of these nodes still has.
-    /// `None` if no other node has purged the record.
-    pub(super) first: Option<u64>,
-    /// Whether enough members have answered to say that no other one has the record.
-    pub(super) is_complete: bool,
+pub(super) enum Search {
+    Found(Holder),
+    Missing {
+        /// Some of the other nodes may have purged the record, too. This field is the lowest log index that any of these nodes still has.
+        /// `None` if no other node has purged the record.
+        first: Option<u64>,
+        /// Whether enough members have answered to say that no other one has the record.
+        is_complete: bool,
+    },
 }
 
 /// A node that has the record.
 pub(super) struct Holder {
-    id: RaftId,
+    pub(super) id: RaftId,
     endpoint: Arc<dyn Endpoint>,
 }
 
@@ -67,9 +74,9 @@ impl OtherLogs {
     }
 
     /// Notes which members are silent. Returns whether the answers are enough; see the module.
-    fn are_enough(&self, membership: &Membership, answers: &[(Status, Holder)]) -> bool {
+    fn are_enough(&self, membership: &Membership, answers: &[(RaftId, Status)]) -> bool {
         let has_answered =
-            |id: RaftId| id == self.peers.local() || answers.iter().any(|(_, node)| node.id == id);
+            |id: RaftId| id == self.peers.local() || answers.iter().any(|(from, _)| *from == id);
         let (mut silent, now) = (lock(&self.silent), Instant::now());
         let earlier = std::mem::take(&mut *silent);
         for id in membership.members.keys().copied().filter(|id| !has_answered(*id)) {
@@ -80,25 +87,25 @@ impl OtherLogs {
         membership.is_majority(has_answered) && silent.values().all(|(since, _)| since.until(now) >= PATIENCE)
     }
 
-    /// The status of each other member that answers.
-    async fn statuses(&self) -> Vec<(Status, Holder)> {
-        let membership = self.consensus.membership();
-        let is_asked = |id: &&RaftId| **id != self.peers.local() && !planted::is(Bug::AskNoOtherLog);
-        let others = membership.members.keys().filter(is_asked);
-        let asked = others.map(|id| async {
-            let status = self.peers.status(*id, &membership, REPLY_TIMEOUT).await?;
-            Some((status, Holder { id: *id, endpoint: self.peers.endpoint_of(*id, &membership) }))
-        });
-        join_all(asked).await.into_iter().flatten().collect()
+    /// For each other member, a call that returns its status if it answers.
+    fn statuses<'a>(&'a self, membership: &'a Membership) -> Vec<BoxFuture<'a, Option<(RaftId, Status)>>> {
+        let mut calls: Vec<BoxFuture<'a, _>> = Vec::new();
+        for &id in membership.members.keys() {
+            if id != self.peers.local() && !planted::is(Bug::AskNoOtherLog) {
+                calls.push(Box::pin(async move {
+                    self.peers.status(id, membership, REPLY_TIMEOUT).await.map(|status| (id, status))
+                }));
+            }
+        }
+        calls
     }
 
     /// The other members whose history begins before `first`, each with its own beginning.
     pub(super) async fn with_history_before(&self, first: u64) -> Vec<(NodeId, u64)> {
-        let beginnings = self
-            .statuses()
-            .await
-            .into_iter()
-            .filter_map(|(status, _)| Some((status.id, status.history?.first)));
+        let membership = self.consensus.membership();
+        let answers = join_all(self.statuses(&membership)).await;
+        let beginnings =
+            answers.into_iter().flatten().filter_map(|(_, status)| Some((status.id, status.history?.first)));
         beginnings.filter(|(_, other)| *other < first).collect()
     }
 
@@ -115,23 +122,31 @@ impl OtherLogs {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// Asks all other members whether they can send the record `index`.
-    pub(super) async fn holding(&self, index: u64, content: Content) -> RecordHolders {
+    /// Asks all other members whether they can send the record `index`. Returns as soon as one can that is not among `tried`.
+    pub(super) async fn search(&self, index: u64, content: Content, tried: &[RaftId]) -> Search {
         let first_of = |status: &Status| match content {
             Content::Entries => Some(status.first),
             Content::Outputs => Some(status.history?.first + 1),
         };
-        let answers = self.statuses().await;
+        let membership = self.consensus.membership();
+        let mut asked = FuturesUnordered::from_iter(self.statuses(&membership));
+        let mut answers = Vec::new();
+        while let Some(answer) = asked.next().await {
+            let Some((id, status)) = answer else { continue };
+            lock(&self.silent).remove(&id);
+            let holds = first_of(&status).is_some_and(|first| (first..=status.applied).contains(&index));
+            if holds && !tried.contains(&id) {
+                return Search::Found(Holder { id, endpoint: self.peers.endpoint_of(id, &membership) });
+            }
+            answers.push((id, status));
+        }
         let is_complete =
             self.are_enough(&self.consensus.membership(), &answers) || planted::is(Bug::AskNoOtherLog);
         // Only a log that begins after `index` has purged the record. A log that begins earlier either has the record, or has not received
         // it yet.
         let first =
-            answers.iter().filter_map(|(status, _)| first_of(status)).filter(|first| *first > index).min();
-        let holds =
-            |status: &Status| first_of(status).is_some_and(|first| (first..=status.applied).contains(&index));
-        let holders = answers.into_iter().filter(|(status, _)| holds(status)).map(|(_, node)| node).collect();
-        RecordHolders { holders, first, is_complete }
+            answers.iter().filter_map(|(_, status)| first_of(status)).filter(|first| *first > index).min();
+        Search::Missing { first, is_complete }
     }
 
     /// Subscribes to the log of another node, from the record `from` on.

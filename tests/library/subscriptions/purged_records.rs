@@ -1,15 +1,16 @@
 //! A subscriber gets the error "purged" only if a majority answers, and no node that answers has the record.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use lovebird::settings::Config;
 use lovebird::subscriptions::{Event, SubscribeError};
 use lovebird::{Client, Service};
 use lovebird_transport::MemoryNetwork;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, LONG, ServiceCall, Sum, quick, until};
-use lovebird_tests::network::{Fault, Firewall};
+use lovebird_tests::network::{Fault, Firewall, faulty_network};
 
 /// Checks that a subscription from `next` fails, and that the error names the first record that one of the nodes `ids` holds.
 async fn assert_purged<S: Service>(cluster: &Cluster<S>, reader: &Client<S>, next: u64, ids: &[u64]) {
@@ -116,4 +117,34 @@ async fn a_record_is_not_purged_just_because_its_transfer_between_nodes_fails() 
     let from = cluster.node(follower).status().first - 20;
     let reader = cluster.client_at("reader", &[vec![follower], cluster.others(follower)].concat());
     reader.subscribe(from).next().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn a_purged_record_comes_from_the_first_holder_that_sends_it() {
+    let far = Duration::from_millis(300);
+    // The fault of the spare node's messages, whether the near holder fails to send, and the time within which the record comes.
+    let cases = [(Fault::Loss, false, far), (Fault::Delay(far), false, far), (Fault::Delay(far), true, LONG)];
+    for (fault, does_near_fail, limit) in cases {
+        let hosts = Arc::new(OnceLock::<[String; 2]>::new());
+        let known = hosts.clone();
+        let network = faulty_network(move |message| {
+            let [near, spare] = known.get()?;
+            if does_near_fail && message.from == near.as_str() && message.kind == "subscribe reply" {
+                return Some(Fault::Reset);
+            }
+            (message.from == spare.as_str()).then_some(fault)
+        });
+        let (cluster, follower) = cluster_with_a_short_log(network).await;
+        let leader = cluster.leader().await;
+        let spare = cluster.others(follower).into_iter().find(|id| *id != leader).unwrap();
+        let from = cluster.node(follower).status().first - 1;
+        hosts.set([leader, spare].map(|id| format!("node-{id}"))).unwrap();
+
+        let begun = Instant::now();
+        let mut subscription = cluster.client_at("reader", &[follower]).subscribe(from);
+        let event = timeout(LONG, subscription.next()).await.unwrap().unwrap();
+        assert!(matches!(&event, Event::Record(record) if record.index == from), "{event:?}");
+        assert!(begun.elapsed() < limit, "{:?}", begun.elapsed());
+    }
 }

@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use super::{End, Feed};
 use crate::ports::runtime;
 use crate::ports::transport::{IfPurged, SubscribeReply, TransportError};
-use crate::read::other_logs::{Content, Holder};
+use crate::read::other_logs::{Content, Holder, Search};
 
 /// Timeout for the next message from another node's log.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -23,25 +23,32 @@ impl Feed {
         self.entry = None;
         // Log indexes begin at 1. A subscriber that asks for 0 wants the state.
         if self.next > 0 {
-            let held = self.subscriber.wait(self.source.others.holding(self.next, self.content)).await?;
+            let from = self.next;
+            let mut tried = Vec::new();
             let mut failure = None;
-            for holder in &held.holders {
-                let from = self.next;
-                failure = self.send_from(holder).await?.or(failure);
+            let (first_elsewhere, is_complete) = loop {
+                let search =
+                    self.subscriber.wait(self.source.others.search(from, self.content, &tried)).await?;
+                let holder = match search {
+                    Search::Found(holder) => holder,
+                    Search::Missing { first, is_complete } => break (first, is_complete),
+                };
+                failure = self.send_from(&holder).await?.or(failure);
                 if self.next > from {
                     crate::sometimes!("a subscriber is sent records that only another node still holds");
                     return Ok(());
                 }
-            }
+                tried.push(holder.id);
+            };
             if let Some(reason) = failure {
                 self.subscriber.send_reply(SubscribeReply::Failed(reason)).await?;
                 return Err(End::Done);
             }
             // After a refusal, the subscriber tries the next node, which may have the record or reach it.
-            if !held.holders.is_empty() && if_purged == IfPurged::Tell {
+            if !tried.is_empty() && if_purged == IfPurged::Tell {
                 return refuse("cannot fetch the record from another node");
             }
-            if !held.is_complete {
+            if !is_complete {
                 crate::sometimes!(
                     "a node cannot tell whether a record is purged, because members are silent"
                 );
@@ -49,7 +56,7 @@ impl Feed {
                     "this node has purged the record, and other members that may have it do not answer",
                 );
             }
-            first = held.first.map_or(first, |other| first.min(other));
+            first = first_elsewhere.map_or(first, |other| first.min(other));
         }
         match if_purged {
             IfPurged::Tell => {
