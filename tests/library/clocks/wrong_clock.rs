@@ -1,6 +1,7 @@
 //! Log time while one node has a wrong wall clock.
 
-use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt, stream};
@@ -14,6 +15,7 @@ use tokio::time::Instant;
 use super::service::{Command, Leases, Reply};
 use lovebird_tests::fake_node::empty_append;
 use lovebird_tests::in_memory::{ALL, Cluster, LONG, Sum, quick, restart_all, until};
+use lovebird_tests::network::{Fault, faulty_network};
 use tracing_subscriber::filter::LevelFilter;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -93,6 +95,36 @@ async fn leases_end_on_time_while_the_clock_of_one_node_is_an_hour_ahead() {
 #[ignore = "slow"]
 async fn leases_end_on_time_while_the_clock_of_one_node_is_an_hour_behind() {
     run_with_wrong_clock(hour_behind).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_voter_that_knows_log_time_outranks_a_restarted_majority_with_wrong_clocks() {
+    let is_spare = Arc::new(AtomicBool::new(false));
+    let has_faults = is_spare.clone();
+    // Node 3 takes part in no election, and answers after the others.
+    let network = faulty_network(move |message| {
+        let delay = Fault::Delay(quick().heartbeat / 4);
+        let fault = if message.kind.contains("vote") { Fault::Loss } else { delay };
+        (has_faults.load(Ordering::SeqCst) && message.from == "node-3").then_some(fault)
+    });
+    let mut cluster = Cluster::start_on(network, 3, quick(), Sum::for_node).await;
+    cluster.make_leader(1).await;
+    cluster.client_at("client", &[1]).propose(1).await.unwrap();
+    cluster.applied(1).await;
+
+    is_spare.store(true, Ordering::SeqCst);
+    for id in [1, 2] {
+        cluster.kill(id).await;
+        cluster.set_clock(id, hour_ahead);
+    }
+    for id in [1, 2] {
+        cluster.restart(id).await;
+    }
+    cluster.client_at("client", &[1, 2]).with_timeout(LONG).propose(1).await.unwrap();
+    let leader = cluster.leader_among(&[1, 2]).await;
+    let time = cluster.node(leader).status().clock.unwrap().log_time_ns.unwrap();
+    assert!(time < unix_time().midpoint(hour_ahead()), "log time has followed the wrong clocks");
+    cluster.kill_all().await;
 }
 
 /// Log time never goes back. If a node accepted one false message with a time in the far future, log time would jump to this time and stay

@@ -194,6 +194,9 @@ impl LogClock {
 
     /// Returns the clock readings of this node and of all voters that answer. Asks again until a majority of each set of voters has
     /// answered, including this node. Waiting does no harm, because the leader needs the same majorities to commit anything.
+    ///
+    /// The other voters get one timeout, too. A majority whose wall clocks agree is not enough: one bad time server may have set them all,
+    /// and the last voter may be the only one that has not restarted, and still knows log time.
     async fn ask(&self, peers: &Peers, membership: impl Fn() -> Membership) -> Vec<ClockReading> {
         let mut timeout = self.timeout;
         loop {
