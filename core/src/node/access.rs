@@ -1,6 +1,7 @@
 //! The node as the library's extensions see it.
 
 use std::borrow::Borrow;
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -278,18 +279,23 @@ impl NodeAccess {
         self.inner().handler.gateway.drain_with(drain);
     }
 
-    /// Asks all other members for the host and the port of their gateway, and whether they have a leader.
-    /// One that fails to answer has `None`, too.
-    pub async fn gateways(&self, timeout: Duration) -> Vec<(NodeId, Option<(String, u16, bool)>)> {
-        let (peers, membership) =
-            (&self.inner().handler.instance.peers, &self.inner().handler.instance.consensus.membership());
-        let others = membership.members.keys().filter(|id| id.node != self.id());
-        join_all(others.map(|&id| async move {
+    /// The members of the cluster, without this node.
+    pub fn other_members(&self) -> BTreeSet<NodeId> {
+        let membership = self.inner().handler.instance.consensus.membership();
+        membership.members.keys().map(|id| id.node).filter(|node| *node != self.id()).collect()
+    }
+
+    /// Asks a member for the host and the port of its gateway, and whether it has a leader. `None` also if it fails to answer.
+    pub async fn gateway_of(&self, member: NodeId, timeout: Duration) -> Option<(String, u16, bool)> {
+        let peers = &self.inner().handler.instance.peers;
+        let membership = &self.inner().handler.instance.consensus.membership();
+        let incarnations = membership.members.keys().filter(|id| id.node == member);
+        let answers = join_all(incarnations.map(|&id| async move {
             let node = peers.endpoint_of(id, membership);
             let answer = peers.in_time(id, timeout, calls::kafka_port(&*node, peers.route(id))).await;
-            (id.node, answer.ok().and_then(Result::ok).flatten())
-        }))
-        .await
+            answer.ok().and_then(Result::ok).flatten()
+        }));
+        answers.await.into_iter().flatten().next()
     }
 
     /// Tells the other members the URL of this node's HTTP server. Only the first call counts.

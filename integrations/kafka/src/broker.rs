@@ -1,6 +1,5 @@
 //! What all connections of a port share: the node, its topics, and the ports of the other nodes.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,14 +7,14 @@ use std::time::Duration;
 use futures_util::stream::{self, StreamExt};
 use lovebird_core::client::Client;
 use lovebird_core::client::subscription::reader::Reader;
-use lovebird_core::format::identity::{GroupId, NodeId};
+use lovebird_core::format::identity::GroupId;
 use lovebird_core::node::access::NodeAccess;
 use lovebird_core::ports::access::{Action, Caller, Rejection};
 use lovebird_core::ports::extension::Backlog;
 use lovebird_core::ports::tenants::Target;
 use lovebird_core::ports::transport::{Endpoint, Health, Status};
 use lovebird_core::service::NoService;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::Port;
@@ -24,14 +23,9 @@ use crate::epochs::{self, KnownEpochs};
 use crate::groups::election::Election;
 use crate::groups::fence;
 use crate::outages::Outages;
+use crate::peers::{Awaited, KnownPeers, Peers};
 use crate::topic::Topic;
 use crate::wire::{Code, Each, Epoch, PartitionId};
-
-/// Time in which the other nodes must name their ports.
-const PEER_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Their answers count for this time.
-pub(crate) const PEERS_AGE_MAX: Duration = Duration::from_millis(100);
 
 /// Time for the look-ups of one request. It is below the timeouts of Kafka's clients, which then try again.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -66,33 +60,7 @@ pub(crate) struct Broker {
     pub(crate) election: Election,
     pub(crate) outages: Outages,
     pub(crate) drain: Drain,
-    peers: Mutex<(Peers, Option<Instant>)>,
-}
-
-/// The members that have had a port, even if they are silent now.
-#[derive(Clone, Default)]
-pub(crate) struct Peers {
-    pub(crate) addresses: BTreeMap<NodeId, (String, u16)>,
-    /// Those that answer.
-    pub(crate) answering: Vec<NodeId>,
-    /// Those that answer and have a leader, in ascending order.
-    pub(crate) serving: Vec<NodeId>,
-    /// Whether no call has timed out. Only then does a missing answer mean that the node has no port, or does not run.
-    pub(crate) were_prompt: bool,
-    members: usize,
-}
-
-impl Peers {
-    pub(crate) fn are_all_members(&self) -> bool {
-        self.answering.len() == self.members
-    }
-
-    /// The brokers that clients should know. kafka-python fails if two in a row refuse its connection, so silent ones are left out.
-    /// But clients forget those, and only a majority is sure to include a node of each later majority.
-    pub(crate) fn listed(&self) -> Vec<(&NodeId, &(String, u16))> {
-        let is_majority = 2 * self.answering.len() > self.members;
-        self.addresses.iter().filter(|(id, _)| !is_majority || self.answering.contains(id)).collect()
-    }
+    peers: KnownPeers,
 }
 
 impl Broker {
@@ -105,7 +73,8 @@ impl Broker {
     ) -> Arc<Self> {
         node.announce_gateway(host.clone(), port);
         let places = Semaphore::new(settings.connections.min(lovebird_transport::files_max() / 8));
-        let (overdraft, peers) = (Semaphore::new(1), Mutex::default());
+        let overdraft = Semaphore::new(1);
+        let peers = KnownPeers::new(node.clone());
         let epochs = KnownEpochs::default();
         let outages = Outages::new(node.clone());
         let broker = Arc::new(Broker {
@@ -135,29 +104,12 @@ impl Broker {
         matches!(self.node.health(), Health::Ready | Health::CatchingUp)
     }
 
-    /// Includes this node. A node that shuts down counts as silent.
-    pub(crate) async fn peers(&self) -> Peers {
-        let (peers, asked) = &mut *self.peers.lock().await;
-        if asked.is_none_or(|asked| asked.elapsed() >= PEERS_AGE_MAX) {
-            let begun = Instant::now();
-            let mut answers = self.node.gateways(PEER_TIMEOUT).await;
-            peers.were_prompt = begun.elapsed() < PEER_TIMEOUT;
-            let own = (!self.drain.has_begun()).then(|| (self.host.clone(), self.port, self.has_leader()));
-            answers.push((self.node.id(), own));
-            answers.sort();
-            peers.addresses.retain(|known, _| answers.iter().any(|(id, _)| id == known));
-            peers.members = answers.len();
-            peers.answering.clear();
-            peers.serving.clear();
-            for (id, answer) in answers {
-                let Some((host, port, has_leader)) = answer else { continue };
-                peers.addresses.insert(id, (host, port));
-                peers.answering.push(id);
-                peers.serving.extend(has_leader.then_some(id));
-            }
-            *asked = Some(Instant::now());
-        }
-        peers.clone()
+    /// Includes this node.
+    pub(crate) async fn peers(&self, awaited: Awaited) -> Peers {
+        let mut peers = self.peers.others(awaited).await;
+        let address = (self.host.clone(), self.port);
+        peers.add_own(self.node.id(), address, !self.drain.has_begun(), self.has_leader());
+        peers
     }
 
     pub(crate) async fn partition(&self, topic: &Arc<Topic>, number: i32) -> Result<Partition, Code> {

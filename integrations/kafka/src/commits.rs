@@ -18,6 +18,7 @@ use crate::broker::{Broker, Partition, REQUEST_TIMEOUT, View, unavailable};
 use crate::epochs;
 use crate::groups::election;
 use crate::offsets::{ByPartition, Committed, Offsets};
+use crate::peers::Awaited;
 use crate::wire::groups::Membership;
 use crate::wire::request::Commit;
 use crate::wire::{Code, Each, Epoch, Response};
@@ -287,7 +288,7 @@ async fn is_expected(broker: &Broker) -> bool {
     let report =
         broker.endpoint.groups(GroupsRequest { newer_than: u64::MAX, ..GroupsRequest::default() }).await;
     report.is_ok_and(|report| report.machines.iter().any(|name| name == Offsets::NAME))
-        && broker.peers().await.are_all_members()
+        && broker.peers(Awaited::All).await.are_all_members()
 }
 
 /// In these responses, another code says "try again".

@@ -15,6 +15,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::broker::Broker;
+use crate::peers::Awaited;
 
 /// Longer than the 100 ms for which clients pause before a retry, and than the time for which other nodes remember this port.
 const QUIET_TIME: Duration = Duration::from_millis(250);
@@ -87,7 +88,7 @@ async fn send_clients_away(broker: &Broker) {
     }
     broker.drain.has_begun.send_replace(true);
     let draining = async {
-        if broker.peers().await.answering.iter().any(|id| *id != broker.node.id()) {
+        if broker.peers(Awaited::All).await.answering.iter().any(|id| *id != broker.node.id()) {
             broker.drain.until_unused().await;
         }
     };

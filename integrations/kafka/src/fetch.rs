@@ -13,9 +13,10 @@ use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 
-use crate::broker::{Broker, PEERS_AGE_MAX, Partition, View};
+use crate::broker::{Broker, Partition, View};
 use crate::cursor::Cursor;
 use crate::epochs;
+use crate::peers::PEERS_AGE_MAX;
 use crate::wire::request::{Fetch, FetchFrom};
 use crate::wire::{Code, Response};
 

@@ -46,6 +46,7 @@ mod connection;
 mod drain;
 mod wire;
 mod broker;
+mod peers;
 mod outages;
 mod metadata;
 #[doc(hidden)]

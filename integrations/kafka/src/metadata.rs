@@ -6,7 +6,8 @@ use lovebird_core::format::directory::Placement;
 use lovebird_core::format::identity::{GroupId, NodeId};
 use lovebird_core::ports::runtime;
 
-use crate::broker::{Broker, Peers, View};
+use crate::broker::{Broker, View};
+use crate::peers::{Awaited, Peers};
 use crate::wire::{APIS, Code, Response};
 
 /// Stands for "not asked" in a field of permissions.
@@ -30,7 +31,7 @@ pub(crate) async fn topics<'a>(view: View<'a>, asked: Option<BTreeSet<&'a str>>,
     if asked.is_none() {
         view.wait_for_groups(&wanted).await;
     }
-    let (peers, epochs) = tokio::join!(broker.peers(), broker.epochs.refresh(view, &wanted));
+    let (peers, epochs) = tokio::join!(broker.peers(Awaited::Majority), broker.epochs.refresh(view, &wanted));
     let directory = broker.node.directory();
     let status = broker.endpoint.status(0).await;
     let listed = peers.listed();

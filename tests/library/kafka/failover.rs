@@ -261,3 +261,35 @@ async fn a_stand_in_that_returns_in_the_same_term_knows_the_generation_of_its_su
     assert_eq!(commit(&mut first, &member, 1, 1).await, NOT_COORDINATOR);
     assert_eq!(commit(&mut first, &member, 2, 1).await, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_look_up_waits_for_a_spare_node_that_is_far_or_silent() {
+    let round_trip = Duration::from_millis(150);
+    for (fault, is_listed) in [(Fault::Delay(round_trip), true), (Fault::Loss, false)] {
+        let spare_host = Arc::new(OnceLock::<String>::new());
+        let sender = spare_host.clone();
+        let network =
+            faulty_network(move |message| (message.from == sender.get()?.as_str()).then_some(fault));
+        let cluster = with_offsets().on(network).in_place().await;
+        let mut ports = connect_all(&cluster);
+        let leader = cluster.group_leader(Offsets::NAME, 0).await;
+        let [asked, spare] = cluster.others(leader)[..] else { unreachable!() };
+        cluster.make_leader(leader).await;
+        let port = ports.get_mut(&asked).unwrap();
+        assert_eq!(port.brokers().await, ALL);
+        assert_eq!(coordinator(port).await, leader);
+
+        spare_host.set(format!("node-{spare}")).unwrap();
+        let mut brokers = Vec::new();
+        for _ in 0..3 {
+            sleep(Duration::from_secs(3)).await;
+            let begun = Instant::now();
+            brokers = port.brokers().await;
+            assert!(begun.elapsed() < round_trip, "the metadata took {:?}", begun.elapsed());
+            let begun = Instant::now();
+            coordinator(port).await;
+            assert!(begun.elapsed() < round_trip, "the coordinator took {:?}", begun.elapsed());
+        }
+        assert_eq!(brokers, if is_listed { ALL.to_vec() } else { cluster.others(spare) });
+    }
+}

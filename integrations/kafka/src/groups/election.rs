@@ -15,6 +15,7 @@ use super::fence::Fence;
 use super::writer::Writer;
 use crate::broker::{Broker, REQUEST_TIMEOUT};
 use crate::offsets::Offsets;
+use crate::peers::Awaited;
 use crate::wire::Code;
 
 /// A leader that starts or stops is without a port for a moment. Only after this time does another node stand in.
@@ -63,7 +64,11 @@ async fn find_now(broker: &Broker, offsets: &Client<Offsets>) -> Option<Elected>
     if leader.node == broker.node.id() {
         return Some(leader);
     }
-    let peers = broker.peers().await;
+    let mut peers = broker.peers(Awaited::Node(leader.node)).await;
+    // All nodes must choose the same stand-in, so that choice needs all answers.
+    if !peers.answering.contains(&leader.node) {
+        peers = broker.peers(Awaited::All).await;
+    }
     let mut without_port = broker.election.leader_without_port.lock().await;
     if peers.answering.contains(&leader.node) {
         *without_port = None;

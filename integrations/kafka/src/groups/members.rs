@@ -9,6 +9,7 @@ use super::group::{Group, Member};
 use crate::broker::View;
 use crate::commits::{offsets_for, required_offsets_for};
 use crate::metadata::broker_id;
+use crate::peers::Awaited;
 use crate::refusals::ONLY_READING;
 use crate::wire::groups::{Join, Membership};
 use crate::wire::{Code, Response};
@@ -39,7 +40,7 @@ async fn locate(view: View<'_>, group: Option<&str>) -> Result<(NodeId, (String,
         // A client that assigns its partitions can still learn here that it has no offsets.
         None => broker.node.id(),
     };
-    Ok((node, broker.peers().await.addresses.remove(&node).ok_or_else(no_leader)?))
+    Ok((node, broker.peers(Awaited::Node(node)).await.addresses.remove(&node).ok_or_else(no_leader)?))
 }
 
 pub(crate) async fn join(view: View<'_>, join: Join<'_>, out: &mut Response) {
