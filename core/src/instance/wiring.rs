@@ -238,6 +238,7 @@ impl Foundation {
         })?;
         self.shared_history.migrations.add(replica, self.log.state().last);
         let owner = Arc::downgrade(replica);
+        let damaged = stop.clone();
         store.attach(Setting {
             origin: replica.origin(),
             folders,
@@ -249,6 +250,7 @@ impl Foundation {
             gets_healer: self.upkeep.as_ref().is_some_and(|upkeep| upkeep.is_automatic),
             readers: self.shared_history.readers.clone(),
             stop: Box::new(move |reason| stop.set(reason)),
+            stop_for_damage: Box::new(move |cause: String| damaged.set_for_damage(&cause)),
             release: Box::new(move || {
                 owner.upgrade().iter().for_each(|replica| drop(replica.release_machine()))
             }),

@@ -47,6 +47,25 @@ impl Stop {
 
     /// Stops the node for this reason. Later reasons are only logged.
     pub(crate) fn set(&self, reason: Stopped) {
+        self.set_and_log(reason, |reason| match (reason, &self.group) {
+            (Stopped::Shutdown, Some(_)) => {}
+            (_, Some(group)) => {
+                tracing::error!(target: "lovebird", group, %reason, "a group is stopping on this node")
+            }
+            (Stopped::Shutdown | Stopped::Removed(_), None) => tracing::info!(target: "lovebird", "{reason}"),
+            _ => tracing::error!(target: "lovebird", %reason, "the node is stopping"),
+        });
+    }
+
+    /// Like [`Stop::set`], for a damaged store. The next start replaces that, and the node may make this start by itself. So the log
+    /// gets no advice about the disk.
+    pub(crate) fn set_for_damage(&self, cause: &str) {
+        self.set_and_log(Stopped::Storage(cause.to_owned()), |_| {
+            tracing::error!(target: "lovebird", group = self.group.as_deref(), reason = cause, "a replica has stopped");
+        });
+    }
+
+    fn set_and_log(&self, reason: Stopped, log: impl FnOnce(&Stopped)) {
         let waiters = {
             let mut state = lock(&self.state);
             if let Some(first) = &state.reason {
@@ -56,14 +75,7 @@ impl Stop {
             state.reason = Some(reason.clone());
             std::mem::take(&mut state.waiters)
         };
-        match (&reason, &self.group) {
-            (Stopped::Shutdown, Some(_)) => {}
-            (_, Some(group)) => {
-                tracing::error!(target: "lovebird", group, %reason, "a group is stopping on this node")
-            }
-            (Stopped::Shutdown | Stopped::Removed(_), None) => tracing::info!(target: "lovebird", "{reason}"),
-            _ => tracing::error!(target: "lovebird", %reason, "the node is stopping"),
-        }
+        log(&reason);
         self.changes.raise();
         for waiter in waiters {
             let _ = waiter.send(reason.clone());

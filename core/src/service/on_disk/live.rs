@@ -51,6 +51,8 @@ pub(crate) struct Setting {
     /// The threads for queries.
     pub(crate) readers: WorkerPool,
     pub(crate) stop: Box<dyn Fn(Stopped) + Send + Sync>,
+    /// Stops the replica because of damage that its next start heals.
+    pub(crate) stop_for_damage: Box<dyn Fn(String) + Send + Sync>,
     /// Makes the replica drop its state machine, which may hold a transaction. Does not wait for that.
     pub(crate) release: Box<dyn Fn() + Send + Sync>,
 }
@@ -184,16 +186,16 @@ impl LiveStore {
         if self.check_open().is_err() {
             return;
         }
-        let text = if error.kind() == io::ErrorKind::InvalidData {
+        crate::sometimes!("a store fails, and its replica stops");
+        let Setting { room, stop, stop_for_damage, .. } = self.setting();
+        if error.kind() == io::ErrorKind::InvalidData {
             self.mark(Doubt::Unusable);
             self.has_stopped_at_damage.store(true, Ordering::SeqCst);
-            format!("the store is damaged, so the next start replaces it: {error}")
+            stop_for_damage(format!("the store is damaged, so the next start replaces it: {error}"));
         } else {
             self.has_disk_failed.store(true, Ordering::SeqCst);
-            format!("the store has failed: {}", self.setting().room.explain(error))
-        };
-        crate::sometimes!("a store fails, and its replica stops");
-        (self.setting().stop)(Stopped::Storage(text));
+            stop(Stopped::Storage(format!("the store has failed: {}", room.explain(error))));
+        }
     }
 
     /// Reports the error of a read, if it means damage.

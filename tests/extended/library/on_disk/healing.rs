@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use lovebird::settings::Config;
 use lovebird::status::Stopped;
@@ -16,6 +16,8 @@ use lovebird_storage::snapshot::inspect::verify_stores_without_snapshot;
 use lovebird_storage::{ReadOnlyDisk, RealDisk};
 use lovebird_tests::harness::ports::free_address;
 use lovebird_tests::in_memory::{Cluster, LONG, steady, stop_reason, until};
+use lovebird_tests::own_process;
+use tracing_subscriber::filter::LevelFilter;
 
 use super::sql::{Service, Sql, run, started};
 
@@ -116,8 +118,23 @@ async fn a_lone_node_serves_until_a_command_needs_the_damaged_page() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_heals_a_page_that_the_replay_of_its_start_needs() {
+#[test]
+fn a_node_heals_a_page_that_the_replay_of_its_start_needs() {
+    own_process::alone(|| {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let writer = Mutex::new(log.reopen().unwrap());
+        tracing_subscriber::fmt().with_max_level(LevelFilter::WARN).with_writer(writer).init();
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+        runtime.block_on(start_on_a_damaged_page());
+
+        let log = fs::read_to_string(log.path()).unwrap();
+        assert!(log.contains("the next start replaces it"), "{log}");
+        assert!(!log.contains("repair the disk") && !log.contains("the node is stopping"), "{log}");
+    });
+}
+
+async fn start_on_a_damaged_page() {
     const SHARD: u32 = 2;
     async fn client_of(cluster: &Cluster<Service>, group: u32) -> Client<Service> {
         match group {
