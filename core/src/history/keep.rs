@@ -45,6 +45,9 @@ use crate::ports::transport::ClockReading;
 /// Shortest time between two checks by the clock.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
+/// Least growth of the log between two checks by size. Under a tiny limit, each write would otherwise cost a snapshot.
+const CHECK_BYTES_MIN: u64 = 256 << 10;
+
 /// A warning about a subscriber shows for this time after the last check that has confirmed it.
 const WARNING_TIME: Duration = Duration::from_secs(10);
 
@@ -243,11 +246,26 @@ impl Keeper {
 
     /// Whether the retention needs a snapshot, so that the newest records can go in their time.
     pub(crate) fn wants_snapshot(&self) -> bool {
-        let newest = self.retention().and_then(|limits| Some((limits, self.stretches().pop()?)));
-        newest.is_some_and(|(retention, newest)| {
+        self.newest_stretch().is_some_and(|(retention, newest, full_bytes)| {
             self.past.last_index() > newest.base.index
-                && retention.is_full(newest, self.applied_bytes(&newest.base))
+                && (self.applied_bytes(&newest.base) >= full_bytes || retention.has_lasted(newest))
         })
+    }
+
+    /// The growth of the log after which the retention may need a snapshot. A check by the clock alone would let a burst of any size
+    /// become one stretch, and that stays whole until newer records fill the limit.
+    pub(crate) fn bytes_until_check(&self) -> u64 {
+        let Some((_, newest, full_bytes)) = self.newest_stretch() else { return u64::MAX };
+        full_bytes.saturating_sub(self.applied_bytes(&newest.base)).max(CHECK_BYTES_MIN)
+    }
+
+    /// The retention, the newest stretch, and the size at which that stretch is full.
+    fn newest_stretch(&self) -> Option<(Retention, Stretch, u64)> {
+        let retention = self.retention()?;
+        let stretches = self.stretches();
+        let all_bytes = self.applied_bytes(&stretches.first()?.base);
+        let newest = *stretches.last()?;
+        Some((retention, newest, retention.stretch_bytes(&newest.base, all_bytes)))
     }
 
     /// Estimates the ages of new snapshots by the present log time; see the module.

@@ -17,6 +17,9 @@ use crate::ports::past::Base;
 /// A stretch should take this part of a limit.
 const PARTS: u32 = 8;
 
+/// No snapshot ends a smaller stretch than this, unless a limit asks for it.
+const SMALL_STRETCH_BYTES: u64 = 1 << 20;
+
 /// How long the groups of a name keep their records. A record stays until it is beyond one of the limits. The default is for ever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
@@ -75,11 +78,19 @@ impl Retention {
         age >= self.time || log_bytes >= self.bytes
     }
 
-    /// Whether a snapshot should end the newest stretch, which has `log_bytes`.
-    pub(super) fn is_full(&self, newest: Stretch, log_bytes: u64) -> bool {
+    /// The size at which a snapshot should end the stretch after `newest`, if all stretches together have `all_bytes`.
+    pub(super) fn stretch_bytes(&self, newest: &Base, all_bytes: u64) -> u64 {
+        let parts = u64::from(PARTS);
+        // A stretch cannot be divided later. So a log far below its limit needs stretches, too, or a shorter retention would free nothing.
+        let by_log = (all_bytes / parts).max(SMALL_STRETCH_BYTES).max(newest.file_bytes * parts);
         // With a large state and a small limit, the node would otherwise write more snapshots than log.
-        log_bytes >= (self.bytes / u64::from(PARTS)).max(newest.base.file_bytes)
-            || (self.time < Duration::MAX && newest.age >= self.stretch_time())
+        let by_limit = (self.bytes / parts).max(newest.file_bytes);
+        by_log.min(by_limit)
+    }
+
+    /// Whether a snapshot should end the newest stretch because of its age.
+    pub(super) fn has_lasted(&self, newest: Stretch) -> bool {
+        self.time < Duration::MAX && newest.age >= self.stretch_time()
     }
 
     pub(super) fn stretch_time(&self) -> Duration {

@@ -151,11 +151,16 @@ impl NodeAccess {
     /// See [`Node::set_retention`](super::Node::set_retention).
     pub fn set_retention(&self, name: &str, retention: Retention) -> Result<(), NoRetention> {
         let groups = self.directory().and_then(|directory| Some(directory.names.get(name)?.groups()));
-        let replica = groups.into_iter().flatten().find_map(|group| self.instance(group));
-        if name.is_empty() || replica.is_some_and(|replica| !replica.history.keeper.retains()) {
+        let replicas: Vec<_> =
+            groups.into_iter().flatten().filter_map(|group| self.instance(group)).collect();
+        if name.is_empty() || replicas.iter().any(|replica| !replica.history.keeper.retains()) {
             return Err(NoRetention(name.to_owned()));
         }
-        lock(&self.inner().handler.instance.history.node.retentions).insert(name.to_owned(), retention);
+        let before =
+            lock(&self.inner().handler.instance.history.node.retentions).insert(name.to_owned(), retention);
+        if before != Some(retention) {
+            replicas.iter().for_each(|replica| replica.snapshots.holds.review());
+        }
         Ok(())
     }
 

@@ -241,7 +241,7 @@ impl<S: Service> Node<S> {
     }
 
     /// Changes how long this node keeps the records of a name, until the next call or the next start. The name need not exist yet.
-    /// The node applies a new value within 30 seconds. A longer retention brings no record back.
+    /// The node applies a new value at once. A longer retention brings no record back.
     ///
     /// Make the same call on all nodes, for example by storing the value in a state machine that each node follows. A node starts
     /// with the retention of the name's definition, so define the longest one that you will ever set.

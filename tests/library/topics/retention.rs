@@ -193,3 +193,26 @@ async fn a_feed_that_is_added_at_run_time_begins_with_the_oldest_record_and_then
     cluster.feeds_delivered().await;
     assert_eq!(*seen.lock().unwrap(), BTreeSet::from_iter((30..70).map(line)));
 }
+
+/// Appends the items up to `last` in entries of about 50 kB, in less than a second.
+async fn backfill(writer: &Client<Lines>, last: u64) {
+    for batch in Vec::from_iter((1..=last).map(line)).chunks(50) {
+        writer.propose_all(batch).await.unwrap();
+        sleep(Duration::from_millis(5)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backfill_does_not_outstay_a_limit_for_bytes() {
+    const LIMIT: Retention = Retention::bytes(500_000);
+    // The limit counts from the start, or is set after the backfill. A stretch then has 256 KiB, or 1 MiB.
+    for (declared, kept_max) in [(LIMIT, 1200), (Retention::forever(), 2000)] {
+        let cluster = nodes(1, declared).with_config(Config::default()).in_place().await;
+        pass(5).await;
+        backfill(&client(&cluster).await, 4000).await;
+        cluster.node(1).set_retention(NAME, LIMIT).unwrap();
+        pass(2).await;
+        let kept = 4001 - read_up_to(&cluster, 4000).await;
+        assert!((300..=kept_max).contains(&kept), "{kept} items stay under {declared:?}");
+    }
+}

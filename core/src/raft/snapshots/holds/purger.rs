@@ -109,7 +109,8 @@ impl Purger {
         let table = self.table(schedule);
         let decision = decide(&table, holds.space());
         holds.margin.set(decision.margin);
-        holds.past().replica.review_after(decision.valid_for_bytes, holds.first_stored());
+        let valid_for_bytes = decision.valid_for_bytes.min(keeper.bytes_until_check());
+        holds.past().replica.review_after(valid_for_bytes, holds.first_stored());
         self.note_yields(&table, decision);
 
         // Old snapshots go before the entries that follow them.
