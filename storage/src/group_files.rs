@@ -59,6 +59,10 @@ impl GroupStores for GroupFiles {
         snapshot::erase(&*self.disk, &self.snapshots_dir, group)
     }
 
+    fn compact(&self) {
+        self.log.compact();
+    }
+
     fn release(&self, is_deleted: &dyn Fn(GroupId) -> bool) -> io::Result<()> {
         self.log.compact();
         aside::erase_groups(&*self.disk, self.snapshots_dir.parent().unwrap_or(Path::new("")), is_deleted)

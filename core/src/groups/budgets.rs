@@ -28,6 +28,24 @@ pub(super) fn default_log_bytes(config: &Config) -> u64 {
 }
 
 impl Groups {
+    /// Runs until the node stops. The log usually keeps purged entries until they take two thirds of its files. So on a nearly full
+    /// disk, a retention would free no room while other groups have a third of the log.
+    pub(super) async fn compact_when_tight(self: Arc<Self>) {
+        let mut compacted = None;
+        loop {
+            let replicas = self.replicas.started().into_iter();
+            let retaining = replicas.filter(|hosted| hosted.instance.history.keeper.retains());
+            let purged =
+                retaining.map(|hosted| hosted.instance.log.state().first_index).reduce(u64::wrapping_add);
+            // Meanwhile the log writes those purges.
+            runtime::sleep(INTERVAL).await;
+            let due = purged.filter(|_| self.first().peers.shortages.is_tight());
+            if std::mem::replace(&mut compacted, due) != due && due.is_some() {
+                self.parts.stores.compact();
+            }
+        }
+    }
+
     /// Runs until the node stops.
     pub(super) async fn keep_budgets(self: Arc<Self>) {
         let (log_bytes, mut checked) = (self.parts.log_bytes, 0);

@@ -243,6 +243,7 @@ impl Groups {
             groups.spawn(groups.replicas.clone().follow_directory());
             groups.spawn(groups.clone().survey());
             groups.spawn(groups.clone().keep_budgets());
+            groups.spawn(groups.clone().compact_when_tight());
             groups.spawn(groups.clone().report_settled());
             groups.spawn(groups.clone().return_leaderships());
             groups.spawn(groups.clone().run_steward());

@@ -82,6 +82,11 @@ impl OpenStores {
         self.run(move |stores, _| stores.release(&|group| directory.deleted_name_of(group).is_some())).await
     }
 
+    /// See [`GroupStores::compact`].
+    pub(super) fn compact(&self) {
+        self.stores.compact();
+    }
+
     /// Closes all stores for good. May wait for the disk.
     pub(crate) fn close_all(&self) {
         lock(&self.open).take().unwrap_or_default().values().for_each(close);

@@ -38,6 +38,11 @@ pub trait GroupStores: Send + Sync + 'static {
     /// Errors of the disk.
     fn erase_snapshots(&self, group: GroupId) -> io::Result<()>;
 
+    /// Frees the space of purged entries in the background, even if that takes more copying than usual, because the disk is nearly full.
+    /// Never waits.
+    #[doc(hidden)]
+    fn compact(&self) {}
+
     /// Frees the space that erased groups still take, because their name is deleted. The node calls this after a deletion, and again after
     /// each later start. The work may continue in the background.
     ///

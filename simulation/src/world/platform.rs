@@ -116,6 +116,10 @@ impl GroupStores for FaultyStores {
         self.stores.erase_snapshots(group)
     }
 
+    fn compact(&self) {
+        self.stores.compact();
+    }
+
     fn release(&self, is_deleted: &dyn Fn(GroupId) -> bool) -> io::Result<()> {
         self.stores.release(is_deleted)
     }

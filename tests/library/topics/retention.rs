@@ -216,3 +216,25 @@ async fn a_backfill_does_not_outstay_a_limit_for_bytes() {
         assert!((300..=kept_max).contains(&kept), "{kept} items stay under {declared:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_shorter_retention_frees_a_full_disk_although_an_older_topic_stays() {
+    const FLOOR: u64 = 1 << 20;
+    let cluster = nodes(1, Retention::forever()).with_config(Config::default());
+    let cluster = cluster.with_topic::<String>("older", 1, Retention::forever());
+    cluster.disk(1).set_size(Some(50 * FLOOR));
+    let cluster = cluster.in_place().await;
+    let older = cluster.groups::<Lines>("older").await.group(0);
+    backfill(&older, 1500).await;
+    backfill(&client(&cluster).await, 1500).await;
+    cluster.disk(1).leave_free(FLOOR * 5 / 2);
+    pass(4).await;
+    let error = older.propose(line(1501)).await.unwrap_err().to_string();
+    assert!(error.contains("no room for commands"), "{error}");
+
+    cluster.node(1).set_retention(NAME, Retention::bytes(0)).unwrap();
+    let has_room = || cluster.disk(1).free_bytes("".as_ref()) > Some(FLOOR * 13 / 4);
+    cluster.until("the room has come back", has_room).await;
+    pass(2).await;
+    assert_eq!(older.propose(line(1501)).await.unwrap().index, 1501);
+}

@@ -15,7 +15,7 @@
 //! the log copies at most one byte for every two bytes that it writes for other reasons.
 //!
 //! The log also writes forward to leave a damaged segment ([`crate::log::scrub`]), with any number of groups. And after a name was
-//! deleted, it makes one pass over all full segments, if that frees at least one segment and a quarter of what it copies.
+//! deleted, or a retention has purged on a nearly full disk, it makes one pass over all full segments, if that frees at least one segment and a quarter of what it copies.
 //!
 //! # The pace
 //!
