@@ -308,6 +308,14 @@ impl<S: Service> NodeBuilder<S> {
         self
     }
 
+    /// Lets the first state machine take commands of up to 4 KiB when the disks have only their reserve left. Use it if that state machine
+    /// is a rarely written catalog whose commands free room elsewhere, for example by shortening a retention. It is off by default,
+    /// because a steady writer would spend the reserve. Give it to all nodes.
+    pub fn small_commands_use_reserve(mut self) -> Self {
+        self.settings.config.small_commands_use_reserve = true;
+        self
+    }
+
     /// Sets the compression of new snapshot files. The default is LZ4. Nodes can read snapshots with any compression. So you can change
     /// this setting at any time, on one node after the other.
     pub fn compress_snapshots(mut self, compression: Compression) -> Self {

@@ -146,6 +146,8 @@ pub struct Config {
     /// Whether `apply` and `query` may run on the async runtime for small batches. `lovebird::NodeBuilder::apply_in_place` says when this
     /// is safe.
     pub applies_in_place: bool,
+    /// Whether small commands of the first group may use the disk's reserve. See `lovebird::NodeBuilder::small_commands_use_reserve`.
+    pub small_commands_use_reserve: bool,
     /// Settings of the clients that [`Node::client`](crate::node::Node::client) returns.
     pub client: ClientOptions,
     /// The memory for the idempotency keys of all groups. `None` takes an eighth of what the process may use.
@@ -216,6 +218,7 @@ impl Default for Config {
             election: Duration::from_millis(500),
             wall_clock: runtime::unix_time,
             applies_in_place: false,
+            small_commands_use_reserve: false,
             client: ClientOptions::default(),
             key_memory_bytes: None,
             limits: Limits::default(),

@@ -272,7 +272,7 @@ impl Foundation {
                     members.clone(),
                     contacts.clone(),
                 )
-                .with_room(room.clone())
+                .with_room(room.clone(), self.config.small_commands_use_reserve)
                 .sending_at(replica.store().map_or(u64::MAX, |_| self.config.move_bytes_per_second))
             }
             GroupKind::Further { first, liveness, shares, .. } => {

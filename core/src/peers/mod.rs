@@ -70,6 +70,8 @@ pub(crate) struct Peers {
     shares: Arc<Shares>,
     pub(crate) pace: Arc<Pace>,
     pub(crate) shortages: Arc<Shortages>,
+    /// Whether small commands of this group may use the reserve of the disks.
+    pub(crate) small_commands_use_reserve: bool,
     pub(crate) key_memory: Arc<KeyMemory>,
     pub(crate) departure: Arc<Departure>,
 }
@@ -126,6 +128,7 @@ impl Peers {
             shares: NodeShares::new(u64::MAX).of_lone_group(),
             pace: Arc::default(),
             shortages: Arc::new(Shortages::new(Room::new(None))),
+            small_commands_use_reserve: false,
             key_memory: Arc::default(),
             departure: Arc::default(),
         }
@@ -136,9 +139,9 @@ impl Peers {
         Peers { shares: NodeShares::new(bytes_per_second).of_lone_group(), ..self }
     }
 
-    /// Names the ledger of the node's disk.
-    pub(crate) fn with_room(self, room: Room) -> Self {
-        Peers { shortages: Arc::new(Shortages::new(room)), ..self }
+    /// Names the ledger of the node's disk, and says whether the first group may use its reserve.
+    pub(crate) fn with_room(self, room: Room, small_commands_use_reserve: bool) -> Self {
+        Peers { shortages: Arc::new(Shortages::new(room)), small_commands_use_reserve, ..self }
     }
 
     /// Creates the peers of one of this node's further groups. `identity` names the replica of that group.

@@ -100,6 +100,34 @@ async fn an_operator_opens_the_reserve_of_all_groups() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_catalog_and_the_deletion_of_a_name_need_no_open_reserve() {
+    let options = Config { small_commands_use_reserve: true, ..steady() };
+    let cluster =
+        Cluster::new(3, Sizes::for_node).with_config(options).with_groups("sums", 1, Sum::for_group);
+    ALL.iter().for_each(|id| cluster.disk(*id).set_size(Some(50 * FLOOR)));
+    let cluster = cluster.started().await;
+    let sums = cluster.groups::<Sum>("sums").await.group(0);
+    sums.propose(1).await.unwrap();
+    let catalog = cluster.client();
+    let leave_on_all = async |bytes: u64| {
+        ALL.iter().for_each(|id| cluster.disk(*id).leave_free(bytes));
+        tokio::time::sleep(Duration::from_secs(4)).await;
+    };
+
+    leave_on_all(FLOOR * 29 / 10).await;
+    assert_refused(&sums).await;
+    catalog.propose(Sizes::command(1)).await.unwrap();
+    let error = catalog.propose(Sizes::command(5000)).await.unwrap_err().to_string();
+    assert!(error.contains("`lovebird use-reserve`"), "{error}");
+
+    leave_on_all(FLOOR * 3 / 2).await;
+    let error = catalog.propose(Sizes::command(1)).await.unwrap_err().to_string();
+    assert!(error.contains("no room for commands") && !error.contains("use-reserve"), "{error}");
+    cluster.node(1).operator().delete_groups("sums").await.unwrap();
+    assert!(cluster.node(1).groups_report().directory.unwrap().is_deleted("sums"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_log_that_outgrows_its_disk_is_purged_early() {
     let options = Config { snapshot_records: 100_000, keep_records: 10_000, ..steady() };
     let cluster = on_small_disks(nodes(1).with_config(options)).await;

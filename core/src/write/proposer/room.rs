@@ -9,6 +9,9 @@ use crate::ports::runtime::lock;
 use crate::ports::transport::ProposalKind;
 use crate::ports::transport::refusal::{Code, Refusal};
 
+/// The largest batch of commands that counts as small.
+const SMALL_BATCH_BYTES: usize = 4 << 10;
+
 /// What the leader does with a batch.
 pub(super) enum Verdict {
     Propose,
@@ -22,8 +25,9 @@ impl Proposer {
     /// The verdict on a batch of this size.
     pub(super) async fn room_for(&self, kind: ProposalKind, bytes: usize) -> Verdict {
         // A client may need a session to learn the outcome of an earlier command.
-        let may_use_reserve =
-            kind == ProposalKind::Openings || self.door.as_ref().is_some_and(|door| door.frees_room());
+        let may_use_reserve = kind == ProposalKind::Openings
+            || self.door.as_ref().is_some_and(|door| door.frees_room())
+            || (self.peers.small_commands_use_reserve && bytes <= SMALL_BATCH_BYTES);
         let tolerated = if may_use_reserve { Shortage::OnlyReserve } else { Shortage::None };
         self.judge(self.peers.shortages.admit(bytes as u64, tolerated).await, tolerated)
     }
@@ -56,6 +60,9 @@ impl Proposer {
         }
         let remedy = match shortages.lacks_inodes() {
             true => "too few inodes are free, so an operator must remove some files",
+            false if own <= Shortage::OnlyReserve && majority_within(Shortage::OnlyReserve) => {
+                "an operator must free some space, or allow commands that delete data with `lovebird use-reserve`"
+            }
             false => "an operator must free some space",
         };
         let mut reason = format!("the disks of the nodes {short:?} have no room for commands: {remedy}");

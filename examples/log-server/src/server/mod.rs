@@ -102,6 +102,8 @@ fn server(command_line: &CommandLine, flags: Flags) -> Result<Server<Catalog>, B
         // Until a node has read the catalog, it deletes no record.
         .node(|node| node.retention(Kind::Topic.noun(), Retention::forever()))
         .node(|node| node.retention(Kind::Table.noun(), Retention::forever()))
+        // On a full disk, the catalog must still take a shorter retention, and forget a deleted log.
+        .node(|node| node.small_commands_use_reserve())
         .node(|node| node.live_feeds(feeds))
         .live_kafka_topics(topics)
         .on_each_node(|app| follower.run(app.node().clone()));

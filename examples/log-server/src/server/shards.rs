@@ -9,12 +9,17 @@ use lovebird::operations::OperatorError;
 use lovebird::serve::Failure;
 use lovebird::serve::axum::http::StatusCode;
 use lovebird::shards::{Arrangement, GroupLimits};
-use lovebird::{Node, Read};
+use lovebird::{Node, ProposeError, Read};
+use tokio::time::{Instant, sleep};
 
 use crate::catalog::{Catalog, Command, Kind, LogId};
 
 /// The time limit for creating or deleting a log's shards, and for new shards to get their leaders.
 pub const CHANGE_TIME: Duration = Duration::from_secs(20);
+
+/// After a deletion, the catalog waits this long for the room that the shards leave, and tries at this interval.
+const ROOM_TIME: Duration = Duration::from_secs(10);
+const ROOM_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Refuses a log whose shards would need more open files than a node has left. This must come before the log enters the catalog.
 pub async fn check_fit(
@@ -42,14 +47,25 @@ pub async fn create(
 /// Deletes a log's shards, and removes it from the catalog. Lovebird refuses the deletion while a pipeline uses the log.
 pub async fn delete(node: &Node<Catalog>, id: &LogId) -> Result<(), Failure> {
     node.operator().with_timeout(CHANGE_TIME).delete_groups(&id.groups()).await.map_err(failure_of)?;
-    forget(node, id).await
+    let deadline = Instant::now() + ROOM_TIME;
+    while let Err(error) = forget(node, id).await {
+        if Instant::now() >= deadline {
+            // The catalog's own status would promise that nothing has changed.
+            let text = format!(
+                "its records are deleted, but it stays listed until the catalog takes a command: {error}"
+            );
+            return Err(Failure::new(StatusCode::GATEWAY_TIMEOUT, text));
+        }
+        sleep(ROOM_INTERVAL).await;
+    }
+    Ok(())
 }
 
 pub fn are_deleted(node: &Node<Catalog>, id: &LogId) -> bool {
     node.groups_report().directory.is_some_and(|directory| directory.is_deleted(&id.groups()))
 }
 
-async fn forget(node: &Node<Catalog>, id: &LogId) -> Result<(), Failure> {
+async fn forget(node: &Node<Catalog>, id: &LogId) -> Result<(), ProposeError> {
     // The catalog never refuses this.
     let _ = node.client().propose(Command::Forget(id.clone())).await?;
     Ok(())
@@ -64,7 +80,7 @@ pub async fn complete_all(node: &Node<Catalog>, replicas: Option<u32>) -> Result
     let mut outcome = Ok(());
     for (id, count) in logs.await?.answer {
         if directory.is_deleted(&id.groups()) {
-            outcome = outcome.and(forget(node, &id).await);
+            outcome = outcome.and(forget(node, &id).await.map_err(Failure::from));
         } else if !directory.names.contains_key(&id.groups()) {
             outcome = outcome.and(create(node, &id, count, replicas).await);
         }
