@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::Groups;
 use crate::collections::SharedSort;
 use crate::instance::{Config, Instance};
+use crate::peers::shortage::Shortage;
 use crate::ports::runtime;
 
 /// The groups may exceed a budget by what they add in this time.
@@ -39,7 +40,9 @@ impl Groups {
                 retaining.map(|hosted| hosted.instance.log.state().first_index).reduce(u64::wrapping_add);
             // Meanwhile the log writes those purges.
             runtime::sleep(INTERVAL).await;
-            let due = purged.filter(|_| self.first().peers.shortages.is_tight());
+            let shortages = &self.first().peers.shortages;
+            // The request itself writes to the log.
+            let due = purged.filter(|_| shortages.is_tight() && shortages.as_follower() < Shortage::Full);
             if std::mem::replace(&mut compacted, due) != due && due.is_some() {
                 self.parts.stores.compact();
             }
