@@ -17,6 +17,7 @@ use crate::format::directory::Directory;
 use crate::format::identity::RaftId;
 use crate::format::versions::DELETION_VERSION;
 use crate::instance::Instance;
+use crate::ports::runtime::lock;
 use crate::ports::transport::refusal::Refusal;
 use crate::ports::transport::{GroupsRequest, calls};
 
@@ -94,8 +95,11 @@ impl Groups {
     }
 }
 
-/// Frees what remains of deleted groups after their replicas are erased: subscribers, files that repairs have set aside, and space in the log.
+/// Frees what remains of deleted groups after their replicas are erased: settings, subscribers, files that repairs have set aside, and
+/// space in the log.
 pub(super) async fn release(parts: &SharedParts, directory: Arc<Directory>) {
+    parts.shares.forget(|name| directory.is_deleted(name));
+    lock(&parts.first.history.node.retentions).retain(|name, _| !directory.is_deleted(name));
     let bookmarks = &parts.first.history.node.bookmarks;
     bookmarks.forget(|group| directory.deleted_name_of(group).is_some());
     if let Err(error) = parts.stores.release(directory).await.and(bookmarks.save().await) {

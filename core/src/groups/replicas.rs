@@ -266,6 +266,7 @@ impl Replicas {
             for group in &gone {
                 self.end_replica(*group).await;
                 self.parts.not_running.remove(*group);
+                self.parts.first.history.node.migrations.forget(*group);
                 self.parts.first.replica.telemetry().end_alarm(&damage_subject(*group));
             }
             let unlisted = gone.clone();

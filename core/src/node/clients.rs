@@ -2,6 +2,7 @@
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 
@@ -13,6 +14,9 @@ use crate::groups::Groups;
 use crate::instance::Instance;
 use crate::ports::runtime::{self, Spawner, lock};
 use crate::ports::transport::{Endpoint, Transport};
+
+/// The time between two looks for the clients of deleted names.
+const DROP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Creates a client that uses this handler without the network.
 pub(super) fn local_client(handler: Handler, options: ClientOptions) -> Core {
@@ -113,11 +117,17 @@ impl OwnClients {
             is_draining: self.is_draining.clone(),
         });
         let mut clients = lock(&self.names);
-        // The clients of each name follow the directory in a copy of their own, and the directory grows with each deleted name.
-        clients.retain(|_, of_name| of_name.check_exists().is_ok());
         match first.stop.get() {
             Some(reason) => Err(stopped(reason)),
             None => Ok(clients.entry(name.to_owned()).or_insert(connected).clone()),
+        }
+    }
+
+    /// Keeps dropping the clients of deleted names. Each has a copy of the directory, which grows with each deleted name.
+    pub(super) async fn drop_deleted(self: Arc<Self>) {
+        loop {
+            runtime::sleep(DROP_INTERVAL).await;
+            lock(&self.names).retain(|_, of_name| of_name.check_exists().is_ok());
         }
     }
 

@@ -343,7 +343,10 @@ async fn open(service: Erased, parts: Parts, config: Arc<Config>) -> Result<Unty
             local_client(handler, ClientOptions::default())
         });
         match Groups::open(parts, hosting, transport, are_ready, connect).await {
-            Ok(groups) => node.groups = Some(groups),
+            Ok(groups) => {
+                node.groups = Some(groups);
+                node.life.tasks.add(runtime::spawn(node.clients.clone().drop_deleted()));
+            }
             Err(error) => {
                 node.end().await;
                 return Err(error);

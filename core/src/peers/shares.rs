@@ -62,6 +62,10 @@ impl NodeShares {
         lock(&self.names).entry(name.to_owned()).or_insert_with(new).clone()
     }
 
+    pub(crate) fn forget(&self, is_deleted: impl Fn(&str) -> bool) {
+        lock(&self.names).retain(|name, _| !is_deleted(name));
+    }
+
     /// For a group that has no name. It shares only the node's rate.
     pub(crate) fn of_lone_group(&self) -> Arc<Shares> {
         Arc::new(Shares::new(self.rate.clone(), Arc::default()))

@@ -69,6 +69,12 @@ impl Migrations {
         lock(&self.opened).insert(group);
     }
 
+    /// Called when the node no longer holds a group. Even a weak reference keeps the memory of a [`Replica`].
+    pub(crate) fn forget(&self, group: GroupId) {
+        lock(&self.replicas).remove(&group);
+        lock(&self.opened).remove(&group);
+    }
+
     pub(crate) fn add(&self, replica: &Arc<Replica>, log_end: Option<EntryId>) {
         lock(&self.replicas).insert(replica.group, Sibling { replica: Arc::downgrade(replica), log_end });
     }

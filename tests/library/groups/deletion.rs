@@ -131,7 +131,6 @@ async fn clients_and_subscribers_get_a_final_error_quickly() {
 #[ignore = "slow"]
 async fn a_node_drops_its_clients_of_a_deleted_name() {
     let cluster = with_old(3).in_place().await;
-    create(&cluster, "new").await.unwrap();
     let old = cluster.node(1).groups::<Counts>(OLD).await.unwrap();
     old.group(0).propose(count("a")).await.unwrap();
     delete(&cluster).await;
@@ -140,8 +139,6 @@ async fn a_node_drops_its_clients_of_a_deleted_name() {
     cluster.until("the client has the latest directory", has_latest).await;
     let copy = Arc::downgrade(&old.directory());
     drop(old);
-
-    cluster.node(1).groups::<Counts>("new").await.unwrap();
     cluster.until("the client's copy of the directory is freed", || copy.strong_count() == 0).await;
 }
 
