@@ -51,14 +51,14 @@ mod watch;
 #[cfg(feature = "axum")]
 mod web;
 
+#[cfg(feature = "probes")]
+pub use self::metrics::Metrics;
 #[cfg(any(feature = "axum", feature = "serve"))]
 pub use failure::Failure;
 pub use handle::{NodeHandle, NotStarted};
 pub use lines::json_line;
 #[cfg(feature = "shared-port")]
 pub use lovebird_transport::{ConnectionInfo, SharedPort};
-#[cfg(feature = "probes")]
-pub use metrics::Metrics;
 #[cfg(feature = "probes")]
 pub use probes::Probes;
 pub use run::RunError;

@@ -379,9 +379,14 @@ impl Replicas {
     }
 
     fn new_quota(&self, text: &str, name: &Name) -> Arc<NameQuota> {
-        let refusals =
-            self.parts.first.replica.telemetry().labels.and("name", text).counter(metrics::LIMITED_COMMANDS);
-        refusals.increment(0);
+        let refusals = self
+            .parts
+            .first
+            .replica
+            .telemetry()
+            .labels
+            .and("name", text)
+            .rare_counter(metrics::LIMITED_COMMANDS);
         let quota = NameQuota::new(text.to_owned(), refusals);
         quota.set(name.limits, 1.0 / f64::from(name.count));
         Arc::new(quota)

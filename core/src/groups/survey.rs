@@ -170,6 +170,7 @@ impl Groups {
                 .set(count(&|status| status.activity == ReplicaActivity::Awake));
             let defined = if directory.is_deleted(text) { 0 } else { name.count };
             labels.gauge(metrics::GROUPS_DEFINED).set(defined);
+            labels.counter(metrics::LIMITED_COMMANDS).increment(0);
             let moving =
                 directory.placements.range(name.groups()).filter(|(_, placement)| !placement.is_settled);
             labels.gauge(metrics::GROUPS_MOVING).set(moving.count() as f64);

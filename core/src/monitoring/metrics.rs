@@ -1,6 +1,8 @@
 //! The metrics of a node. `docs/monitoring.md` has the same list, and a test compares the names.
 
-use metrics::{Counter, Gauge, Histogram, Label, SharedString};
+use std::sync::Arc;
+
+use metrics::{Counter, CounterFn, Gauge, Histogram, Label, SharedString};
 
 use crate::format::identity::Identity;
 
@@ -161,8 +163,25 @@ impl Labels {
         metrics::counter!(name, self.0.clone())
     }
 
+    /// A counter that registers itself at each use. So it still counts after the recorder has dropped it for being idle.
+    pub(crate) fn rare_counter(&self, metric: Metric) -> Counter {
+        Counter::from_arc(Arc::new(RareCounter(self.clone(), metric)))
+    }
+
     pub(crate) fn histogram(&self, Metric(name, description): Metric) -> Histogram {
         metrics::describe_histogram!(name, description);
         metrics::histogram!(name, self.0.clone())
+    }
+}
+
+struct RareCounter(Labels, Metric);
+
+impl CounterFn for RareCounter {
+    fn increment(&self, value: u64) {
+        self.0.counter(self.1).increment(value);
+    }
+
+    fn absolute(&self, value: u64) {
+        self.0.counter(self.1).absolute(value);
     }
 }
