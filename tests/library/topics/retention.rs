@@ -226,7 +226,7 @@ async fn a_shorter_retention_frees_a_full_disk_although_an_older_topic_stays() {
     let cluster = cluster.in_place().await;
     let older = cluster.groups::<Lines>("older").await.group(0);
     backfill(&older, 1500).await;
-    backfill(&client(&cluster).await, 1500).await;
+    backfill(&client(&cluster).await, 2500).await;
     cluster.disk(1).leave_free(FLOOR * 5 / 2);
     pass(4).await;
     let error = older.propose(line(1501)).await.unwrap_err().to_string();
