@@ -80,6 +80,13 @@ groups:
         annotations:
           summary: "The disk of node {{ $labels.node }} of {{ $labels.cluster }} is almost full."
           manual: docs/recovery.md#a-disk-is-full-or-fails
+      - alert: LovebirdNoRoomForCopies
+        expr: lovebird_trouble{kind="no_room_for_copies"} > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of node {{ $labels.node }} of {{ $labels.cluster }} is too small for a backup or a repair of its largest store."
+          manual: docs/recovery.md#a-store-fills-most-of-its-disk
       - alert: LovebirdDiskFull
         expr: lovebird_disk_shortage > 0
         for: 1m

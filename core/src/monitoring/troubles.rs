@@ -30,6 +30,8 @@ pub(crate) enum Trouble {
     LowRoom,
     /// The disk has no room for the snapshot that the replica needs from its leader.
     NoRoomForSnapshot,
+    /// The disk has no room for the copies that a backup or a repair makes of a store.
+    NoRoomForCopies,
     SlowDisk,
     /// This node and the given one do not accept each other.
     RefusedCertificate(NodeId),
@@ -56,7 +58,7 @@ pub(crate) enum Trouble {
 
 impl Trouble {
     /// One trouble of each kind.
-    pub(crate) const KINDS: [Trouble; 24] = [
+    pub(crate) const KINDS: [Trouble; 25] = [
         Trouble::Stopped,
         Trouble::Retired,
         Trouble::Reshape,
@@ -66,6 +68,7 @@ impl Trouble {
         Trouble::HangingDisk,
         Trouble::FullDisk,
         Trouble::LowRoom,
+        Trouble::NoRoomForCopies,
         Trouble::SlowDisk,
         Trouble::RefusedCertificate(0),
         Trouble::NoLeader,
@@ -95,6 +98,7 @@ impl Trouble {
             Trouble::HangingDisk => "hanging_disk",
             Trouble::FullDisk => "full_disk",
             Trouble::LowRoom | Trouble::NoRoomForSnapshot => "low_room",
+            Trouble::NoRoomForCopies => "no_room_for_copies",
             Trouble::SlowDisk => "slow_disk",
             Trouble::RefusedCertificate(_) => "refused_certificate",
             Trouble::NoLeader => "no_leader",

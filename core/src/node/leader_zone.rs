@@ -29,8 +29,10 @@ impl Handler {
         let is_foreign = |trouble: Trouble| {
             matches!(trouble, Trouble::LostPeer(_) | Trouble::NoLeader | Trouble::LeaderlessGroups)
         };
+        // A leader needs no room for copies, and equal disks lack it on all nodes at once.
+        let is_harmless = |trouble: Trouble| is_foreign(trouble) || trouble == Trouble::NoRoomForCopies;
         let is_well =
-            || first.troubles_of_node().iter().all(is_foreign) && !first.changer.hand_over.declines();
+            || first.troubles_of_node().iter().all(is_harmless) && !first.changer.hand_over.declines();
         Ok(first.history.node.preference.as_ref().map(|preference| preference.wish(&first.peers, is_well())))
     }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -14,6 +15,7 @@ use crate::collections::SmallMap;
 use crate::format::identity::{GroupId, NodeId, RaftId};
 use crate::instance::{Instance, Servers};
 use crate::monitoring::metrics;
+use crate::monitoring::troubles::Trouble;
 use crate::peers::shortage::Shortage;
 use crate::ports::extension::Holder;
 use crate::ports::room::{Measurement, Room};
@@ -29,6 +31,10 @@ const REVIEW_DIVISOR: u64 = 8;
 
 /// The number of groups that hand over their leadership at the same time.
 const HAND_OVERS_AT_ONCE: usize = 32;
+
+const COPIES_ALARM: &str = "room for copies";
+const NO_ROOM_FOR_COPIES: &str = "the disk has no room for two copies of its largest store, so a backup or `lovebird repair` may fail, \
+     and a store that is outdated or damaged may have to be deleted before it is replaced: enlarge the disk to three times that store";
 
 impl<S> Node<S> {
     /// The ledger of this node's disk. Use it for large files of your own, such as uploads, so that they never
@@ -159,6 +165,7 @@ async fn keep_reporting(first: Arc<Instance>, all: impl Fn() -> Vec<Arc<Servers>
         let shortage = shortages.own();
         // The program's exporter or subscriber may panic. The monitor reports that.
         let _ = contain(|| set_gauges(&first, shortage));
+        let _ = contain(|| show_room_for_copies(&first, &all()));
         if shortage.max(before) > Shortage::None {
             tell_others(&first).await;
         }
@@ -171,6 +178,24 @@ fn set_gauges(first: &Instance, shortage: Shortage) {
     let telemetry = first.replica.telemetry();
     telemetry.labels.gauge(metrics::DISK_SHORTAGE).set(shortage as u8);
     telemetry.labels.gauge(metrics::DISK_RESERVED_BYTES).set(first.room.job_bytes() as f64);
+}
+
+/// A repair needs room for an image and for the store that it becomes. A backup of a large database needs as much. Shards are
+/// copied one at a time if room is short, so only the largest store counts.
+fn show_room_for_copies(first: &Instance, all: &[Arc<Servers>]) {
+    // A copy that is being made takes the very room that is kept for it.
+    let Some(disk) = first.room.latest().filter(|_| first.room.job_bytes() == 0) else { return };
+    let sizes =
+        all.iter().map(|servers| servers.instance.replica.telemetry().store_bytes.load(Ordering::Relaxed));
+    let needed = 2 * sizes.max().unwrap_or(0);
+    let spare = disk.bytes_for_copies();
+    let telemetry = first.replica.telemetry();
+    if needed > spare {
+        telemetry.raise(Trouble::NoRoomForCopies, COPIES_ALARM, NO_ROOM_FOR_COPIES.to_owned(), Duration::MAX);
+    } else if needed + needed / 16 <= spare {
+        // The margin keeps a log that grows and shrinks from raising the trouble again and again.
+        telemetry.end_alarm(COPIES_ALARM);
+    }
 }
 
 async fn tell_others(first: &Instance) {

@@ -54,8 +54,8 @@ impl Cluster {
         self.env.leader_zone.as_ref().is_some_and(|preferred| self.env.zone_of(node) == Some(preferred.zone))
     }
 
-    /// Whether a node in the preferred zone reports a trouble, and so rightly gets no leaders. A warning about the preference itself
-    /// is no excuse.
+    /// Whether a node in the preferred zone reports a trouble, and so rightly gets no leaders. A warning about the preference itself,
+    /// or about the room for copies, is no excuse.
     pub(crate) fn is_passed_over(&self, node: u64) -> bool {
         if !self.is_in_leader_zone(node) {
             return false;
@@ -63,7 +63,9 @@ impl Cluster {
         let Ok(running) = self.node(node) else { return false };
         let endpoint = running.endpoint();
         let report = endpoint.report(0).now_or_never().and_then(Result::ok);
-        report.is_some_and(|report| report.troubles.iter().any(|text| !text.contains("the preferred zone")))
+        let is_excuse =
+            |text: &String| !text.contains("the preferred zone") && !text.contains("two copies of its");
+        report.is_some_and(|report| report.troubles.iter().any(is_excuse))
     }
 
     /// Fails if a group has its leader outside the preferred zone, although a voter there could lead. Call this only after all nodes

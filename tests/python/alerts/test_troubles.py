@@ -147,6 +147,14 @@ class Site:
         with (disk / "ballast").open("wb") as file:
             os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(disk).free - (4 << 20))
 
+    def outgrow_disk(self):
+        """The store takes 9 MB. Another program leaves room for commands, but not for a copy."""
+        for _ in range(150):
+            self.cluster.write('{"account": "bob", "bytes": 60000}', "/commands")
+        disk = self.small_disk()
+        with (disk / "ballast").open("wb") as file:
+            os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(disk).free - (44 << 20))
+
     def use_up_inodes(self):
         usage, pid = os.statvfs(self.small_disk()), self.cluster.processes[self.node].pid
         inside = ["nsenter", f"--target={pid}", "--user", "--mount", "--preserve-credentials"]
@@ -228,6 +236,7 @@ CURRENT = Serves("the node has applied all that was committed")
 FORWARDED = Serves("the leader executes the command, and the other nodes are a majority")
 NO_WRITE = Serves("only a write can show this, and there is none")
 NO_KEY = Serves("the command has no idempotency key")
+FITS = Serves("the disk has room for commands")
 IN_TROUBLE = "LovebirdNodeInTrouble"
 
 FULL = Named("full_disk", "no room for commands", "LovebirdDiskFull", False, "disk is full", FORWARDED)
@@ -243,6 +252,14 @@ TABLE = {
     "a_full_disk": Row(Site.fill_disk, FULL, replace(FULL, is_ready=True, query=CURRENT), needs="small disk"),
     "no_inodes": Row(
         Site.use_up_inodes, NO_INODES, replace(NO_INODES, is_ready=True, query=CURRENT), needs="small disk"
+    ),
+    "no_room_for_copies": Row(
+        Site.outgrow_disk,
+        Named("no_room_for_copies", "enlarge the disk", "LovebirdNoRoomForCopies", True, CURRENT, FITS),
+        program="ledger",
+        flags=("--store=sqlite",),
+        size=1,
+        needs="small disk",
     ),
     "a_read_only_disk": Row(
         lambda site: site.spoil_disk("read-only"),
