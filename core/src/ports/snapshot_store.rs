@@ -292,6 +292,10 @@ pub trait SnapshotReceiver: Send {
     /// The same as for [`SnapshotReceiver::finish`].
     fn read_back(&mut self) -> io::Result<Arc<dyn SnapshotFile>>;
 
+    /// Drops the received bytes, so that they take no room until a later transfer.
+    #[doc(hidden)]
+    fn discard(&mut self) {}
+
     /// Verifies the whole file, then makes it durable and visible.
     ///
     /// # Errors

@@ -97,6 +97,10 @@ impl SnapshotReceiver for FileReceiver {
         Ok(Arc::new(received))
     }
 
+    fn discard(&mut self) {
+        self.transfer = None;
+    }
+
     fn finish(mut self: Box<Self>) -> io::Result<Arc<dyn SnapshotFile>> {
         let (PartialTransfer { id, mut partial }, _) = self.take_verified()?;
         self.files.publish(&mut partial, &file_name(id.last))

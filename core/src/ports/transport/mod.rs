@@ -355,6 +355,21 @@ impl TransportError {
         crate::throttled!(warn, %error, "refuses a call: {sentence}");
         TransportError::refusal(format!("{sentence}; the log of this node says why"))
     }
+
+    /// Like [`TransportError::refused`], for a snapshot that does not fit on this node's disk.
+    pub(crate) fn no_room(sentence: &str, error: &dyn std::fmt::Display) -> Self {
+        match TransportError::refused(sentence, error) {
+            TransportError::Refused(why) => {
+                TransportError::Refused(why.with_code(refusal::Code::LimitReached))
+            }
+            other => other,
+        }
+    }
+
+    /// Whether the transfer of a snapshot has ended with [`TransportError::no_room`]. Release 0.2.4 does not say so.
+    pub(crate) fn is_lack_of_room(&self) -> bool {
+        matches!(self, TransportError::Refused(why) if why.code == refusal::Code::LimitReached)
+    }
 }
 
 pub(crate) const NO_GROUPS: &str =

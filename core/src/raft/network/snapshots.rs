@@ -3,6 +3,8 @@
 //! The image of a store is [streamed](crate::service::on_disk::streamed) if the follower can take that. If the stream fails
 //! for any reason, the follower gets a file. A file keeps no view open for a slow follower, and its transfer can resume.
 //! And this node checks its own store while it writes the file, so it finds the damage that a follower has refused.
+//!
+//! But a file needs room on both nodes. So a lack of room leads back to a stream, which then waits even for a slow follower.
 
 use std::io;
 use std::sync::Arc;
@@ -142,6 +144,7 @@ impl Connection {
         }
         crate::throttled!(error, %error, "cannot copy the store");
         let reason = if error.kind() == io::ErrorKind::StorageFull {
+            self.machine.images.note_lack_of_room(self.target);
             "free space for two copies, or make another node the leader"
         } else {
             "this node's log says why"
@@ -221,11 +224,13 @@ impl Connection {
         let own = from_raft_vote(&vote);
         let reached = (own.term, self.follower.acknowledged(own.term));
         let images = &self.machine.images;
+        let lacks_room = images.take_lack_of_room(self.target);
+        let prefers_stream = lacks_room || !images.needs_file(self.target, reached);
         let vote = match self.machine.replica.store() {
-            Some(store) if !images.needs_file(self.target, reached) && self.takes_streamed_image().await? => {
-                self.stream_image(store, own, file, turn).await.inspect_err(|error| {
+            Some(store) if prefers_stream && self.takes_streamed_image().await? => {
+                self.stream_image(store, own, file, turn, lacks_room).await.inspect_err(|error| {
                     crate::sometimes!("a streamed image fails, so its follower gets a file");
-                    tracing::info!(%error, "cannot stream the store to node {}, so it gets a file", self.target.node);
+                    tracing::info!(%error, "cannot stream the store to node {}, so it gets a file if that fits", self.target.node);
                     images.note_failed_stream(self.target, reached);
                 })?
             }
@@ -252,17 +257,35 @@ impl Connection {
         vote: Vote,
         checkpoint: SnapshotHandle,
         turn: Turn,
+        is_patient: bool,
     ) -> Result<Vote, RPCError<Types>> {
         let id = SnapshotId { last: checkpoint.id().last, length: STREAMED, checksum: 0 };
         let original = self.machine.replica.original_of(checkpoint).await;
         let original = original.map_err(|error| NetworkError::new(&error))?;
-        let export = store.export_stream(original).await.map_err(|error| NetworkError::new(&error))?;
+        let export =
+            store.export_stream(original, is_patient).await.map_err(|error| NetworkError::new(&error))?;
         self.transfer(SnapshotOffer { vote, id }, Source::Export(export), turn).await
     }
 
     /// Draws the conclusions from an error with which the peer has ended a transfer.
     async fn note_failure(&self, source: Source, sent: u64, error: &TransportError) {
-        let Source::File(file) = source else { return };
+        if self.machine.replica.store().is_some() && error.is_lack_of_room() {
+            self.machine.images.note_lack_of_room(self.target);
+        }
+        let file = match source {
+            Source::File(file) => file,
+            Source::Export(export) => {
+                drop(export);
+                if error.is_lack_of_room() {
+                    self.raise_alarm(format!(
+                        "node {} refuses the copy of a store: {error}",
+                        self.target.node
+                    ));
+                    runtime::sleep(self.stall * REFUSAL_STALLS).await;
+                }
+                return;
+            }
+        };
         if sent >= file.id().length {
             // The peer has received the whole file, but cannot use it.
             self.machine.replace_damaged_snapshot().await;

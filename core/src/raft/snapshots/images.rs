@@ -43,6 +43,8 @@ pub(in crate::raft) struct Images {
     kept: Mutex<Option<Arc<Image>>>,
     /// The followers whose streamed image has failed, with what each had acknowledged by then.
     failed_streams: Mutex<Vec<(RaftId, Reached)>>,
+    /// The followers whose last transfer has failed for lack of room, on either side.
+    lacking_room: Mutex<Vec<RaftId>>,
 }
 
 impl Images {
@@ -55,6 +57,20 @@ impl Images {
         let mut failed = lock(&self.failed_streams);
         failed.retain(|(other, _)| other.node != follower.node);
         failed.push((follower, reached));
+    }
+
+    pub(in crate::raft) fn note_lack_of_room(&self, follower: RaftId) {
+        let mut lacking = lock(&self.lacking_room);
+        lacking.retain(|other| other.node != follower.node);
+        lacking.push(follower);
+    }
+
+    /// Whether the last transfer has lacked room. This holds for one attempt, because an operator may make room.
+    pub(in crate::raft) fn take_lack_of_room(&self, follower: RaftId) -> bool {
+        let mut lacking = lock(&self.lacking_room);
+        let count = lacking.len();
+        lacking.retain(|other| *other != follower);
+        lacking.len() < count
     }
 
     /// The checkpoint of the image that is kept.

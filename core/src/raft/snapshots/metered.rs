@@ -131,7 +131,11 @@ impl SnapshotReceiver for Receiver {
         if self.is_image {
             // The file is compressed, so only its end tells how large the store will be.
             // This is the last moment to refuse it: the replica must import a file that is finished.
-            self.file.reservation.spend(received.content_bytes())?;
+            if let Err(error) = self.file.reservation.spend(received.content_bytes()) {
+                // A streamed image may still fit, but only without this file.
+                self.file.inner.discard();
+                return Err(error);
+            }
         }
         Ok(received)
     }

@@ -67,9 +67,10 @@ impl Failure {
 
     /// What the leader is told.
     fn into_reply(self) -> TransportError {
-        let sentence = if self.is_lack_of_room() { NO_ROOM } else { "the snapshot cannot be stored" };
+        let lacks_room = self.is_lack_of_room();
         match self {
-            Failure::Storage(error) => TransportError::refused(sentence, &error),
+            Failure::Storage(error) if lacks_room => TransportError::no_room(NO_ROOM, &error),
+            Failure::Storage(error) => TransportError::refused("the snapshot cannot be stored", &error),
             Failure::Transfer(error) => error,
         }
     }

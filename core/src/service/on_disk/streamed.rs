@@ -137,8 +137,13 @@ impl LiveStore {
         self.setting().snapshots.latest().ok()?.filter(|newest| newest.meta().numbering.last_index == index)
     }
 
-    /// Begins to export the image for one of this replica's checkpoints.
-    pub(crate) async fn export_stream(self: &Arc<Self>, original: Original) -> io::Result<Outgoing> {
+    /// Begins to export the image for one of this replica's checkpoints. A patient export waits for a slow receiver, for
+    /// as long as this disk has room for the store to grow behind its view.
+    pub(crate) async fn export_stream(
+        self: &Arc<Self>,
+        original: Original,
+        is_patient: bool,
+    ) -> io::Result<Outgoing> {
         let Original { meta, mut sessions, view } = original;
         let live = self.clone();
         let expected_bytes = runtime::blocking(move || live.copy_bytes()).await;
@@ -147,7 +152,7 @@ impl LiveStore {
         let live = self.clone();
         let export = move || {
             let first = live.head();
-            let is_written = || live.head() != first;
+            let is_written = || !is_patient && live.head() != first;
             let mut out = pipe::Writer::new(queue, &live.setting().load, &is_written);
             write_preamble(expected_bytes, &meta, &mut out)?;
             io::copy(&mut sessions, &mut out)?;
