@@ -7,8 +7,8 @@ use super::{Instance, Servers, Tasks, spawn_critical};
 use crate::monitoring::troubles::Trouble;
 use crate::ports::runtime::{self, Signal};
 use crate::raft::snapshots::Provenance;
-use crate::raft::snapshots::borrow::Use;
-use crate::repair::lenders::Lenders;
+use crate::raft::snapshots::borrow::Streamed;
+use crate::repair::lenders::{Image, Lenders};
 use crate::service::on_disk::healing::Extent;
 use crate::service::on_disk::live::LiveStore;
 
@@ -118,12 +118,20 @@ impl Healer {
             drop(changer.hand_over.run(None).await);
         }
         let needed = replica.pause_for_image(&self.store).await.map_err(|reason| reason.summary())?;
-        let borrowed =
-            lenders.snapshot(&self.provenance, &history.past.snapshots, Use::Replace(needed)).await?;
-        let lender = borrowed.lender;
-        let index = borrowed.file.meta().numbering.last_index;
-        let imported = replica.heal(borrowed.file.clone()).await;
-        runtime::blocking(move || drop(borrowed)).await;
+        let image = lenders.image(&self.provenance, &self.store, needed).await?;
+        let (lender, index, imported) = match image {
+            Image::File(borrowed) => {
+                let lender = borrowed.lender;
+                let index = borrowed.file.meta().numbering.last_index;
+                let imported = replica.heal(borrowed.file.clone()).await;
+                runtime::blocking(move || drop(borrowed)).await;
+                (lender, index, imported)
+            }
+            Image::Stream(Streamed { imported, verdicts, lender }) => {
+                let index = imported.index();
+                (lender, index, replica.heal_with_stream(*imported, verdicts).await)
+            }
+        };
         imported.map_err(|error| format!("the copy from node {lender} cannot be used: {error}"))?;
         history.forget_replays();
         // The next start needs a checkpoint that fits the new store. Taking it also removes the borrowed file.

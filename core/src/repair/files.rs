@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::lenders::Lenders;
+use super::lenders::{Image, Lenders};
 use super::{Mend, Upkeep, WAYS_OUT};
 use crate::format::identity::{GroupId, RaftId};
 use crate::peers::Peers;
@@ -14,7 +14,7 @@ use crate::ports::log_store::LogStore;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::raft::snapshots::Provenance;
-use crate::raft::snapshots::borrow::Use;
+use crate::raft::snapshots::borrow::{Streamed, Use};
 
 /// After a power cut, the other nodes may start a little later. So a repair waits this long for them.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
@@ -111,19 +111,25 @@ impl ClosedReplica<'_> {
         if own < needed || (mend >= Mend::Store && !provenance.replica.is_topic) {
             let lenders =
                 nodes.of_group(group, RaftId::new(first.local().node, provenance.incarnation)).await;
-            let borrowed = match lenders
-                .snapshot(provenance, snapshots, Use::Replace(needed.max(own).unwrap_or(0)))
-                .await
-            {
-                Ok(borrowed) => borrowed,
+            let image = match self.borrow(&lenders, mend, needed.max(own).unwrap_or(0)).await {
+                Ok(image) => image,
                 Err(reason) => return Ok(Err(reason)),
             };
             crate::sometimes!("a starting replica borrows a snapshot");
-            let (lender, index) = (borrowed.lender, borrowed.file.meta().numbering.last_index);
             if let Some(store) = provenance.replica.store().cloned() {
                 runtime::blocking(move || store.doubt()).await;
             }
-            borrowed.keep(snapshots.clone(), mend == Mend::State).await?;
+            let (lender, file) = match image {
+                Image::File(borrowed) => {
+                    let lender = borrowed.lender;
+                    (lender, borrowed.keep(snapshots.clone(), mend == Mend::State).await?)
+                }
+                // The replica takes over the store when it restores the checkpoint.
+                Image::Stream(Streamed { imported, lender, .. }) => {
+                    (lender, runtime::blocking(move || imported.publish_checkpoint()).await?)
+                }
+            };
+            let index = file.meta().numbering.last_index;
             if mend == Mend::State {
                 provenance.metadata.change(move |metadata| metadata.diverged.remove(&group)).await?;
             }
@@ -135,6 +141,18 @@ impl ClosedReplica<'_> {
             telemetry.repaired("purged damaged entries that a snapshot covers");
         }
         Ok(Ok(()))
+    }
+
+    /// Only [`Mend::Store`] can take a stream, because the other repairs open the old store afterwards.
+    async fn borrow(&self, lenders: &Lenders, mend: Mend, raft_index: u64) -> Result<Image, String> {
+        let provenance = self.provenance;
+        let Some(store) = provenance.replica.store().filter(|_| mend == Mend::Store) else {
+            return lenders
+                .snapshot(provenance, self.snapshots, Use::Replace(raft_index))
+                .await
+                .map(Image::File);
+        };
+        lenders.image(provenance, store, raft_index).await
     }
 
     /// Purges the log up to a damaged entry, which the newest snapshot covers.

@@ -15,7 +15,8 @@ use crate::ports::runtime::{self, Instant};
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::{Endpoint, Hello, Role, Route, Status, calls};
 use crate::raft::snapshots::Provenance;
-use crate::raft::snapshots::borrow::{Borrowed, Loan, PIECE_TIMEOUT, Use};
+use crate::raft::snapshots::borrow::{Borrowed, Loan, PIECE_TIMEOUT, Streamed, Use, is_lack_of_room};
+use crate::service::on_disk::live::LiveStore;
 
 /// Timeout for a question. [`gather`] waits longer for slow nodes.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -67,6 +68,12 @@ async fn gather(mut asked: FuturesUnordered<impl Future<Output = Option<Lender>>
         }
     }
     found
+}
+
+/// What a replica has borrowed in order to replace its store.
+pub(crate) enum Image {
+    File(Borrowed),
+    Stream(Streamed),
 }
 
 /// The running replicas of one group on other nodes, the leader first.
@@ -160,6 +167,33 @@ impl Lenders {
                 Ok(borrowed) => return Ok(borrowed),
                 Err(error) => reasons += &format!(" (node {}: {error})", lender.status.id),
             }
+        }
+        Err(format!("no running node has sent a snapshot{reasons}"))
+    }
+
+    /// Like [`Lenders::snapshot`], for a store that covers this raft index. Takes a stream if a file does not fit.
+    pub(crate) async fn image(
+        &self,
+        provenance: &Provenance,
+        store: &Arc<LiveStore>,
+        raft_index: u64,
+    ) -> Result<Image, String> {
+        let snapshots = &store.setting().snapshots;
+        let loan =
+            Loan { provenance, store: snapshots, purpose: Use::Replace(raft_index), patience: PIECE_TIMEOUT };
+        let mut reasons = String::new();
+        for Lender { endpoint, route, status } in &self.0 {
+            let mut error = match loan.take_from(&**endpoint, *route, std::future::pending()).await {
+                Ok(borrowed) => return Ok(Image::File(borrowed)),
+                Err(error) => error,
+            };
+            if is_lack_of_room(&error) {
+                error = match loan.stream_from(store.clone(), &**endpoint, *route).await {
+                    Ok(streamed) => return Ok(Image::Stream(streamed)),
+                    Err(error) => error,
+                };
+            }
+            reasons += &format!(" (node {}: {error})", status.id);
         }
         Err(format!("no running node has sent a snapshot{reasons}"))
     }

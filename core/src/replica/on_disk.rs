@@ -17,7 +17,7 @@ use crate::ports::snapshot_store::{
 };
 use crate::service::on_disk::live::{LiveStore, View};
 use crate::service::on_disk::pace::Yielding;
-use crate::service::on_disk::streamed::Original;
+use crate::service::on_disk::streamed::{Imported, Original};
 
 impl Replica {
     /// `None` if the state is in memory.
@@ -37,13 +37,29 @@ impl Replica {
 
     /// Imports an image in place of the damaged store. A leader's snapshot may have replaced that meanwhile.
     pub(crate) async fn heal(&self, image: Arc<dyn SnapshotFile>) -> io::Result<()> {
+        self.heal_by(move |store, index, version| {
+            let verdicts = verdicts_of(&*image)?;
+            store.heal(&*image, index, version).map(|()| verdicts)
+        })
+        .await
+    }
+
+    /// Like [`Replica::heal`], with the store of a streamed image, and the skips that it reflects.
+    pub(crate) async fn heal_with_stream(&self, imported: Imported, verdicts: Verdicts) -> io::Result<()> {
+        self.heal_by(move |_, index, version| imported.heal(index, version).map(|()| verdicts)).await
+    }
+
+    /// `replace` gets the replica's log index and the version of its service, and returns the skips that the new store reflects.
+    async fn heal_by(
+        &self,
+        replace: impl FnOnce(&LiveStore, u64, u32) -> io::Result<Verdicts> + Send + 'static,
+    ) -> io::Result<()> {
         let healing = self.run(JobSize::Large, move |machine, applying| {
             let Some(store) = machine.store().filter(|store| store.damage().is_some()).cloned() else {
                 return Ok(());
             };
             let context = applying.context();
-            let mut verdicts = verdicts_of(&*image)?;
-            store.heal(&*image, context.index(), context.version())?;
+            let mut verdicts = replace(&store, context.index(), context.version())?;
             // The replica repeats the records that the image has beyond it, and so also their skips.
             verdicts.retain(|record, _| record.index > context.index());
             applying.gate.change_ledger(|ledger| ledger.verdicts.extend(verdicts))?;

@@ -12,20 +12,27 @@
 //! | the borrower's build can read it | the borrower |
 //! | the lender has not put the effect of a skipped record into it | the borrower |
 //! | the audit knows where the state comes from | the borrower |
+//!
+//! The image of a store comes as a file. If either node has no room for that, it comes [as a stream](crate::service::on_disk::streamed).
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use tokio::sync::oneshot;
 
+use super::images::STREAMED;
 use super::provenance::Provenance;
 use crate::format::entry::EntryId;
 use crate::format::identity::NodeId;
-use crate::ports::runtime;
+use crate::format::skip::Verdicts;
+use crate::ports::runtime::{self, Worker};
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotReceiver, SnapshotStore};
-use crate::ports::transport::{Endpoint, Replies, Route, SnapshotPiece};
-use crate::service::on_disk::reach_of;
+use crate::ports::transport::{Endpoint, Replies, Route, SnapshotPiece, TransportError};
+use crate::service::on_disk::live::LiveStore;
+use crate::service::on_disk::streamed::Imported;
+use crate::service::on_disk::{pipe, reach_of};
 
 /// Timeout for an answer of a lender that has work to do first.
 pub(crate) const PIECE_TIMEOUT: Duration = Duration::from_secs(90);
@@ -37,6 +44,9 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// release before 0.2.4 refuses the second, or sends its newest snapshot.
 pub(super) const NEW_TERM: u64 = 0;
 pub(super) const OLDEST_TERM: u64 = 1 << 63;
+
+/// Like `NEW_TERM`, but asks for a streamed image. Release 0.2.4 refuses it, or sends a file.
+pub(super) const STREAM_TERM: u64 = OLDEST_TERM + 1;
 
 /// What a replica needs a snapshot for.
 #[derive(Clone, Copy)]
@@ -65,6 +75,20 @@ pub(crate) struct Borrowed {
     pub(crate) lender: NodeId,
 }
 
+/// A store from another node. It has passed all guards, but the replica does not use it yet.
+pub(crate) struct Streamed {
+    pub(crate) imported: Box<Imported>,
+    /// The skips that it reflects.
+    pub(crate) verdicts: Verdicts,
+    pub(crate) lender: NodeId,
+}
+
+/// Whether a loan has failed because the borrower or the lender has no room for it.
+pub(crate) fn is_lack_of_room(error: &io::Error) -> bool {
+    let refusal = error.get_ref().and_then(|inner| inner.downcast_ref::<TransportError>());
+    error.kind() == io::ErrorKind::StorageFull || refusal.is_some_and(TransportError::is_lack_of_room)
+}
+
 impl Loan<'_> {
     /// Borrows from one replica. The transfer ends early if `hopeless` gives a reason.
     pub(crate) async fn take_from(
@@ -84,23 +108,87 @@ impl Loan<'_> {
         let (receiver, file) =
             runtime::blocking(move || receiver.read_back().map(|file| (receiver, file))).await?;
 
-        // During the transfer, the audit may have outvoted the lender, or an operator may have skipped a record.
         let verdicts = replica.check_readable(file.clone()).await?;
         let index = file.meta().numbering.last_index;
         let read = file.clone();
         let reach = runtime::blocking(move || reach_of(&*read)).await?;
+        self.accept(route, index, reach, &verdicts).await?;
+        Ok(Borrowed { receiver, file, lender })
+    }
+
+    /// Borrows a streamed image from one replica. It needs no room there, and here only that of the new store.
+    pub(crate) async fn stream_from(
+        &self,
+        store: Arc<LiveStore>,
+        endpoint: &dyn Endpoint,
+        route: Route,
+    ) -> io::Result<Streamed> {
+        let lender = route.to.node;
         self.check_standing(lender)?;
-        let mut doubted = replica.gate().untold().into_iter().filter(|(suspect, ..)| *suspect == route.to);
+        let needed = self.last_needed().raft_index;
+        let mut pieces = self.ask(endpoint, route, EntryId::new(STREAM_TERM, needed)).await?;
+        let first = runtime::timeout(self.patience, pieces.next()).await.ok().flatten();
+        let SnapshotPiece { id, bytes: mut next } = first.ok_or_else(stalled)?.map_err(io::Error::other)?;
+        if id.length != STREAMED || id.last.raft_index < needed {
+            return Err(io::Error::other("it does not stream the store that this replica needs"));
+        }
+
+        // Another thread imports the pieces. Where a job must not wait for a task, it begins after the last one.
+        let (queue, queued) = pipe::queue();
+        let (done, result) = oneshot::channel();
+        let import = move || {
+            let is_wanted = || match done.is_closed() {
+                true => Err(io::Error::other("nobody waits for the store")),
+                false => Ok(()),
+            };
+            let imported = store.import_stream(id.last, queued, &is_wanted);
+            let read = imported
+                .and_then(|mut imported| imported.read_verdicts().map(|verdicts| (imported, verdicts)));
+            drop(done.send(read));
+        };
+        let worker = Worker::try_start("lovebird-snapshot")?;
+        let forwarding = async move {
+            // If the import has ended, its result says why.
+            while queue.send(next).await.is_ok() {
+                match runtime::timeout(self.patience, pieces.next()).await {
+                    Ok(Some(Ok(piece))) => next = piece.bytes,
+                    Ok(Some(Err(error))) => return Err(io::Error::other(error)),
+                    Ok(None) => break,
+                    Err(_) => return Err(stalled()),
+                }
+            }
+            Ok(())
+        };
+        if runtime::jobs_run_beside_tasks() {
+            worker.submit(import);
+            forwarding.await?;
+        } else {
+            forwarding.await?;
+            worker.submit(import);
+        }
+        let (imported, verdicts) = result.await.map_err(io::Error::other)??;
+        crate::sometimes!("a replica borrows a streamed image, because a file does not fit");
+        let index = imported.index();
+        let reach = imported.reach();
+        self.accept(route, index, reach, &verdicts).await?;
+        Ok(Streamed { imported: Box::new(imported), verdicts, lender })
+    }
+
+    /// The last guards, for a snapshot at the log index `index` whose state has the records up to `reach`.
+    async fn accept(&self, route: Route, index: u64, reach: u64, verdicts: &Verdicts) -> io::Result<()> {
+        // During the transfer, the audit may have outvoted the lender, or an operator may have skipped a record.
+        self.check_standing(route.to.node)?;
+        let untold = self.provenance.replica.gate().untold();
+        let mut doubted = untold.into_iter().filter(|(suspect, ..)| *suspect == route.to);
         if let Some((_, record, _)) =
             doubted.find(|(_, record, _)| record.index <= reach && !verdicts.contains_key(record))
         {
             return Err(io::Error::other(format!("it may have applied the skipped record {}", record.index)));
         }
         match self.purpose {
-            Use::Replace(_) | Use::Refill { .. } => self.provenance.note_received(index).await?,
-            Use::Compact(_) => self.provenance.note_fetched(index).await?,
+            Use::Replace(_) | Use::Refill { .. } => self.provenance.note_received(index).await,
+            Use::Compact(_) => self.provenance.note_fetched(index).await,
         }
-        Ok(Borrowed { receiver, file, lender })
     }
 
     fn check_standing(&self, lender: NodeId) -> io::Result<()> {
@@ -119,13 +207,12 @@ impl Loan<'_> {
     }
 
     async fn download(&self, endpoint: &dyn Endpoint, route: Route) -> io::Result<Box<dyn SnapshotReceiver>> {
-        let mut pieces = self.ask(endpoint, route).await?;
+        let mut pieces = self.ask(endpoint, route, self.last_needed()).await?;
         let mut begun: Option<Box<dyn SnapshotReceiver>> = None;
         let mut offset = 0;
         loop {
             let piece = runtime::timeout(self.patience, pieces.next()).await.ok().flatten();
-            let SnapshotPiece { id, bytes } =
-                piece.ok_or(io::Error::other("the transfer has stalled"))?.map_err(io::Error::other)?;
+            let SnapshotPiece { id, bytes } = piece.ok_or_else(stalled)?.map_err(io::Error::other)?;
             if id.last.raft_index < self.last_needed().raft_index {
                 return Err(io::Error::other("its snapshot is too old"));
             }
@@ -149,7 +236,12 @@ impl Loan<'_> {
         }
     }
 
-    async fn ask(&self, endpoint: &dyn Endpoint, route: Route) -> io::Result<Replies<SnapshotPiece>> {
+    async fn ask(
+        &self,
+        endpoint: &dyn Endpoint,
+        route: Route,
+        last: EntryId,
+    ) -> io::Result<Replies<SnapshotPiece>> {
         // A large snapshot may take any time, as long as its node answers.
         let is_gone = async {
             runtime::sleep(WATCH_INTERVAL).await;
@@ -161,7 +253,7 @@ impl Loan<'_> {
         let asking = async {
             let mut timeout = PIECE_TIMEOUT;
             loop {
-                match runtime::timeout(timeout, endpoint.fetch_snapshot(route, self.last_needed())).await {
+                match runtime::timeout(timeout, endpoint.fetch_snapshot(route, last)).await {
                     Ok(pieces) => return pieces,
                     Err(_) => timeout *= 16,
                 }
@@ -173,6 +265,10 @@ impl Loan<'_> {
             () = is_gone => Err(io::Error::other("it no longer answers")),
         }
     }
+}
+
+fn stalled() -> io::Error {
+    io::Error::other("the transfer has stalled")
 }
 
 impl Borrowed {

@@ -1,13 +1,16 @@
-//! Streams a snapshot to an operator, or to the leader.
+//! Streams a snapshot to an operator, or to another member.
 
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
 
+use super::images::STREAMED;
+use crate::format::entry::EntryId;
 use crate::ports::budget::Reservation;
 use crate::ports::runtime;
-use crate::ports::snapshot_store::SnapshotFile;
-use crate::ports::transport::{ExportPiece, Replies, TransportError};
+use crate::ports::snapshot_store::{SnapshotFile, SnapshotId};
+use crate::ports::transport::{ExportPiece, Replies, SnapshotPiece, TransportError};
+use crate::service::on_disk::streamed::Outgoing;
 
 /// Maximum number of bytes of a snapshot file in one exported piece.
 const PIECE_BYTES: usize = 1 << 20;
@@ -35,6 +38,23 @@ pub(crate) fn export(file: Arc<dyn SnapshotFile>, held: Reservation) -> Replies<
                 (Ok(ExportPiece { index, length, bytes }), Some((file, next, held)))
             }
             Err(error) => (Err(TransportError::refused("the snapshot cannot be read", &error)), None),
+        })
+    })
+    .boxed()
+}
+
+/// Like [`export`], for a streamed image whose checkpoint ends with the entry `last`.
+pub(super) fn export_stream(last: EntryId, outgoing: Outgoing, held: Reservation) -> Replies<SnapshotPiece> {
+    let id = SnapshotId { last, length: STREAMED, checksum: 0 };
+    stream::unfold(Some((outgoing, held)), move |going| async move {
+        let (mut outgoing, held) = going?;
+        if outgoing.has_ended() {
+            return None;
+        }
+        let next = outgoing.next(PIECE_BYTES).await;
+        Some(match next {
+            Ok(bytes) => (Ok(SnapshotPiece { id, bytes }), Some((outgoing, held))),
+            Err(error) => (Err(TransportError::refused("the store cannot be copied", &error)), None),
         })
     })
     .boxed()

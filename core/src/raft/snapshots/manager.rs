@@ -18,7 +18,8 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::{mpsc, oneshot};
 
-use super::borrow::{NEW_TERM, OLDEST_TERM};
+use super::borrow::{NEW_TERM, OLDEST_TERM, STREAM_TERM};
+use super::export::export_stream;
 use super::holds::{Purger, Schedule};
 use super::{EXPORT_BYTES, Holds, SnapshotFetcher, export};
 use crate::format::codec::UnfitState;
@@ -37,6 +38,8 @@ use crate::replica::{Replica, Turn};
 /// Pause after a failure. The pause doubles with each further failure, up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
+
+const NO_ROOM_FOR_COPY: &str = "this node has no room for a copy of the store";
 
 /// Takes snapshots one at a time, when they are due or requested.
 pub(crate) struct SnapshotManager {
@@ -327,7 +330,7 @@ impl SnapshotManagerHandle {
         if last.term == OLDEST_TERM && is_member {
             // The borrower has a store of its own, so a checkpoint needs no image.
             return send(self.oldest_from(last.raft_index).await?, account);
-        } else if last.term == NEW_TERM && is_member {
+        } else if [NEW_TERM, STREAM_TERM].contains(&last.term) && is_member {
             // Two replicas that rebuild themselves must not wait for each other.
             drop(self.replica.rebuilding.try_read().map_err(|_| refused("this replica is under repair"))?);
             if self.replica.store().is_some_and(|store| store.damage().is_some()) {
@@ -336,6 +339,9 @@ impl SnapshotManagerHandle {
             let applied = runtime::timeout(RETRY_MIN, self.replica.wait_applied(last.raft_index)).await;
             applied.map_err(|_| refused("this replica is behind"))?;
             self.renew().await?;
+            if last.term == STREAM_TERM {
+                return self.stream_image(account).await;
+            }
         } else {
             // Otherwise, two nodes that both believe to lead could wait for each other.
             if self.consensus.leadership().leader != Some(route.from) {
@@ -347,7 +353,23 @@ impl SnapshotManagerHandle {
         }
         // An image takes long, so a busy node refuses before it.
         drop(account.hold(EXPORT_BYTES).ok_or_else(|| refused(&account.refuse()))?);
-        send(self.replica.complete(self.newest().await?).await.map_err(no_image)?, account)
+        let image =
+            self.replica.complete(self.newest().await?).await.map_err(|error| match error.kind() {
+                io::ErrorKind::StorageFull => TransportError::no_room(NO_ROOM_FOR_COPY, &error),
+                _ => no_image(error),
+            })?;
+        send(image, account)
+    }
+
+    /// A borrower asks for a stream only if a file does not fit. So the export waits for it, however slow it is.
+    async fn stream_image(&self, account: &Account) -> TransportResult<Replies<SnapshotPiece>> {
+        let store = self.replica.store().ok_or_else(|| refused("this replica has no store"))?;
+        let held = account.hold(EXPORT_BYTES).ok_or_else(|| refused(&account.refuse()))?;
+        let checkpoint = self.newest().await?;
+        let last = checkpoint.id().last;
+        let original = self.replica.original_of(checkpoint).await.map_err(no_image)?;
+        let outgoing = store.export_stream(original, true).await.map_err(no_image)?;
+        Ok(export_stream(last, outgoing, held))
     }
 
     async fn oldest_from(&self, raft_index: u64) -> TransportResult<Arc<dyn SnapshotFile>> {
@@ -382,10 +404,7 @@ fn send(file: Arc<dyn SnapshotFile>, account: &Account) -> TransportResult<Repli
 
 fn no_image(error: io::Error) -> TransportError {
     let is_full = error.kind() == io::ErrorKind::StorageFull;
-    TransportError::refused(
-        if is_full { "this node has no room for a copy of the store" } else { "the store cannot be copied" },
-        &error,
-    )
+    TransportError::refused(if is_full { NO_ROOM_FOR_COPY } else { "the store cannot be copied" }, &error)
 }
 
 fn refused(reason: &str) -> TransportError {

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::live::{LiveStore, without_panic};
-use super::notes::{damaged, open_state};
+use super::notes::{Head, damaged, open_state};
 use super::opened::Opened;
 use crate::ports::room::Purpose;
 use crate::ports::runtime::{Signal, lock};
@@ -149,16 +149,28 @@ impl LiveStore {
     pub(crate) fn heal(&self, image: &dyn SnapshotFile, index: u64, version: u32) -> io::Result<()> {
         let mut state = open_state(image, &mut io::sink())?;
         let checkpoint = self.read_checkpoint(&mut state)?;
-        let head = checkpoint.head;
-        let continues = (head.outputs_after..=head.last.index).contains(&index) && head.version >= version;
-        if !checkpoint.has_image || !continues {
-            return Err(io::Error::other(format!("it does not continue after record {index}")));
+        if !checkpoint.has_image {
+            return Err(io::Error::other("it has no image"));
         }
         // The transfer of the image still holds the room for the new store.
         let mut state = self.setting().room.reserve_for(Purpose::Upkeep, 0)?.meter(state);
+        self.heal_by(checkpoint.head, index, version, || self.replace_by_image(&mut state, checkpoint.head))
+    }
+
+    /// `replace` puts a store with this head in the place of the damaged one.
+    pub(super) fn heal_by(
+        &self,
+        head: Head,
+        index: u64,
+        version: u32,
+        replace: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        if !(head.outputs_after..=head.last.index).contains(&index) || head.version < version {
+            return Err(io::Error::other(format!("it does not continue after record {index}")));
+        }
         // The mark makes the old store move aside, so that it is not deleted.
         self.mark(Doubt::Unusable);
-        let imported = self.replace_by_image(&mut state, head);
+        let imported = replace();
         crate::sometimes!(self.damage().is_none(), "a running replica replaces its damaged store");
         // The new store counts even if the old one could not be moved aside.
         if self.damage().is_none() { Ok(()) } else { imported }

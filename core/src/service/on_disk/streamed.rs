@@ -12,6 +12,8 @@
 //!
 //! Consensus may decline step 4. The folder then stays until the next offer, until the replica's own store has synced as much,
 //! or until the replica has imported the image of a newer snapshot.
+//!
+//! A replica that [heals](super::healing) keeps its position. So it publishes the folder right after step 2, and drops the checkpoint.
 
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -27,9 +29,10 @@ use super::opened::Opened;
 use super::pace::Slice;
 use super::pipe::{self, Block, GoesOn};
 use crate::format::entry::EntryId;
+use crate::format::skip::{Verdicts, unseal};
 use crate::ports::room::Purpose;
 use crate::ports::runtime::{self, Worker, lock};
-use crate::ports::snapshot_store::{SnapshotFile, SnapshotMeta, SnapshotWriter};
+use crate::ports::snapshot_store::{SnapshotFile, SnapshotMeta, SnapshotWriter, read_sessions_without_keys};
 use crate::ports::store_folders::Doubt;
 use crate::ports::transport::SnapshotProgress;
 
@@ -105,7 +108,7 @@ impl Drop for Claim {
 pub(crate) struct Imported {
     claim: Claim,
     checkpoint: Checkpoint,
-    last: EntryId,
+    meta: SnapshotMeta,
     file: Box<dyn SnapshotWriter>,
 }
 
@@ -115,9 +118,35 @@ impl Imported {
         self.checkpoint.index
     }
 
+    /// The last record whose effect is in the store.
+    pub(crate) fn reach(&self) -> u64 {
+        self.checkpoint.head.last.index
+    }
+
+    /// Reads the skips that the store reflects. Call this at most once.
+    pub(crate) fn read_verdicts(&mut self) -> io::Result<Verdicts> {
+        let mut content = self.file.read_back()?;
+        let sealed = read_sessions_without_keys(&self.meta, &mut *content)?.skips;
+        if sealed.is_empty() { Ok(Verdicts::new()) } else { unseal(&sealed) }
+    }
+
+    /// Like [`LiveStore::heal`].
+    pub(crate) fn heal(self, index: u64, version: u32) -> io::Result<()> {
+        let Claim { live, folder } = &self.claim;
+        live.heal_by(self.checkpoint.head, index, version, || {
+            live.change(|| {
+                let mut incoming = lock(&live.incoming);
+                live.publish(folder)?;
+                *incoming = None;
+                live.setting().folders.tidy()
+            })
+        })
+    }
+
     /// Step 3.
     pub(crate) fn publish_checkpoint(self) -> io::Result<Arc<dyn SnapshotFile>> {
-        let Imported { claim, checkpoint, last, file } = self;
+        let Imported { claim, checkpoint, meta, file } = self;
+        let last = meta.last_entry();
         let live = &claim.live;
         lock(&live.incoming).as_mut().expect("the folder is claimed").checkpoint = Some(checkpoint);
         file.finish().inspect_err(|_| {
@@ -203,7 +232,7 @@ impl LiveStore {
         let mut image = room.reserve_for(Purpose::Upkeep, expected_bytes)?.meter(content);
         let claim = Claim { live: self.clone(), folder: self.change(|| self.begin_incoming())? };
         self.change(|| self.fill_incoming(&claim.folder, &mut image, head, &goes_on))?;
-        Ok(Imported { claim, checkpoint, last, file })
+        Ok(Imported { claim, checkpoint, meta, file })
     }
 
     fn begin_incoming(&self) -> io::Result<PathBuf> {
