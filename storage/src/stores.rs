@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `NUMBER-RANDOM/` | a whole store. The one with the highest number counts |
 //! | `NUMBER-RANDOM.partial/` | a store that is being created or imported. With `format-NAME`, it is whole, or *sealed* |
+//! | `deleted/` | the remains of a store that had to make room for its replacement |
 //! | `format-NAME`, in a store | an empty file that names the kind of database |
 //! | `unchecked`, `rescued` or `unusable`, in a store | an empty file for a [`Doubt`] |
 //! | `export-synced`, in a store of SQLite or redb | the [record of what was synced](synced) |
@@ -32,6 +33,7 @@ use crate::disk::{Disk, ScratchFolder, list_own, read_exact_at};
 use crate::snapshot::inspect::{Depth, SnapshotView, State, directory_of, open_file};
 
 const PARTIAL: &str = "partial";
+const DELETED: &str = "deleted";
 const ONLY_COPY: &str = "only-copy";
 const FORMAT_PREFIX: &str = "format-";
 const MARKS: [(Doubt, &str); 3] =
@@ -225,6 +227,10 @@ impl GroupStore {
 
     fn remove_unused(&self, spared: Option<&Path>) -> io::Result<()> {
         let (disk, current) = (&*self.disk, self.current()?);
+        let remains = self.dir.join(DELETED);
+        if disk.exists(&remains)? {
+            disk.remove_dir(&remains)?;
+        }
         if current.is_some() {
             // An earlier process may have ended between the rename and its sync.
             disk.sync_dir(&self.dir)?;
@@ -302,6 +308,18 @@ impl StoreFolders for GroupStore {
             self.disk.sync_dir(unfinished)?;
         }
         self.disk.remove_dir(unfinished)
+    }
+
+    fn delete(&self, current: &Path) -> io::Result<()> {
+        // No older store may become the current one.
+        self.tidy()?;
+        // One atomic step, so that no start takes half a store for a damaged one, and keeps it aside.
+        self.disk.relocate(current, &self.dir.join(DELETED))?;
+        self.tidy()
+    }
+
+    fn bytes(&self, folder: &Path) -> io::Result<u64> {
+        self.disk.list(folder)?.iter().map(|name| self.disk.open(&folder.join(name))?.len()).sum()
     }
 
     fn tidy(&self) -> io::Result<()> {
@@ -385,5 +403,20 @@ mod tests {
 
         let published = folders.publish(&streamed, "test").unwrap();
         assert_eq!(folders.current().unwrap(), Some(published));
+    }
+
+    #[test]
+    fn the_remains_of_a_deleted_store_are_neither_used_nor_set_aside() {
+        let folders = GroupStore { disk: Arc::new(MemoryDisk::new()), dir: "stores/group-0".into() };
+        let folder = folders.publish(&folders.begin().unwrap(), "test").unwrap();
+        folders.set_doubt(&folder, Doubt::Unusable).unwrap();
+        // The power fails after the first step of a deletion.
+        folders.disk.relocate(&folder, &folders.dir.join(DELETED)).unwrap();
+        assert_eq!(folders.current().unwrap(), None);
+        assert!(folders.sealed().unwrap().is_empty());
+
+        folders.tidy().unwrap();
+        assert!(folders.disk.list(&folders.dir).unwrap().is_empty());
+        assert!(!folders.disk.exists(Path::new(aside::ASIDE)).unwrap());
     }
 }

@@ -1,4 +1,5 @@
 //! Borrows an image for a running replica whose store is [damaged](crate::service::on_disk::healing).
+//! If a new store does not fit beside a damaged or outdated one, the healer makes [room](crate::repair::room).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +10,7 @@ use crate::ports::runtime::{self, Signal};
 use crate::raft::snapshots::Provenance;
 use crate::raft::snapshots::borrow::Streamed;
 use crate::repair::lenders::{Image, Lenders};
+use crate::repair::room;
 use crate::service::on_disk::healing::Extent;
 use crate::service::on_disk::live::LiveStore;
 
@@ -25,7 +27,7 @@ struct Healer {
     instance: Arc<Instance>,
     provenance: Provenance,
     store: Arc<LiveStore>,
-    /// Raised at each new damage.
+    /// Raised at each new damage, and when a leader's image does not fit.
     reports: Arc<Signal>,
 }
 
@@ -64,7 +66,14 @@ impl Healer {
         let telemetry = self.instance.replica.telemetry().clone();
         let mut pause = PAUSE;
         let mut attempts_left = ATTEMPTS;
+        let mut leaders_first = self.make_room().await;
         while let Some(damage) = self.store.damage() {
+            // No borrowed image would continue an outdated replica. Its leader sends one, unless a new leader sends entries.
+            let is_outdated = leaders_first.is_some_and(|first| self.instance.replica.reached() + 1 < first);
+            if is_outdated && room::is_idle(&self.provenance, &self.store) {
+                runtime::sleep(PAUSE).await;
+                continue;
+            }
             let text = format!("the store is damaged: {}", damage.text);
             if pause == PAUSE {
                 telemetry.raise(
@@ -77,7 +86,7 @@ impl Healer {
             // If all replicas are damaged, the leadership must not go round for ever.
             let hands_over = pause == PAUSE || damage.extent == Extent::Writes;
             let reports = self.reports.count();
-            let attempt = self.attempt(hands_over).await;
+            let attempt = self.attempt(hands_over, leaders_first.is_some()).await;
             self.instance.replica.resume(&self.store);
             match attempt {
                 Ok(done) => {
@@ -91,7 +100,10 @@ impl Healer {
                     telemetry.raise(Trouble::Damaged, ALARM, text, Duration::MAX);
                 }
             }
-            if damage.extent == Extent::Reads {
+            if let Some(first) = self.make_room().await {
+                leaders_first = Some(first);
+                attempts_left = ATTEMPTS;
+            } else if damage.extent == Extent::Reads {
                 // A write that meets the damage ends the pause.
                 _ = runtime::timeout(pause, self.reports.after(reports)).await;
             } else if attempts_left > 1 {
@@ -106,8 +118,17 @@ impl Healer {
         telemetry.end_alarm(ALARM);
     }
 
+    /// See [`room::make`].
+    async fn make_room(&self) -> Option<u64> {
+        let leaders_first = room::make(self.instance.peers.first(), &self.provenance, &self.store).await;
+        if self.store.is_paused() {
+            self.instance.replica.resume(&self.store);
+        }
+        leaders_first
+    }
+
     /// Both results are parts of a sentence.
-    async fn attempt(&self, hands_over: bool) -> Result<String, String> {
+    async fn attempt(&self, hands_over: bool, has_deleted: bool) -> Result<String, String> {
         let Instance { identity, group, peers, replica, history, changer, .. } = &*self.instance;
         let lenders = Lenders::nodes(peers.first()).await.of_group(*group, identity.id).await;
         if lenders.0.is_empty() {
@@ -138,6 +159,7 @@ impl Healer {
         // It may need a replica that goes on, so this task must not wait for it.
         let snapshots = self.instance.snapshots.clone();
         runtime::spawn(async move { drop(snapshots.renew().await) });
-        Ok(format!("copied the store at log index {index} from node {lender}, and moved the old one aside"))
+        let aside = if has_deleted { "" } else { ", and moved the old one aside" };
+        Ok(format!("copied the store at log index {index} from node {lender}{aside}"))
     }
 }

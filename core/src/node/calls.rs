@@ -326,6 +326,15 @@ impl Handler {
         Ok(self.instance.replica.store().is_some())
     }
 
+    async fn has_intact_store(&self, _: Route, index: u64) -> TransportResult<bool> {
+        self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::refusal)?;
+        let replica = &self.instance.replica;
+        let Some(store) = replica.store().cloned() else { return Ok(false) };
+        let serves = self.instance.stop.refusal().is_none() && !self.servers.audit.is_outvoted();
+        let has_record = replica.reached() >= index;
+        Ok(serves && has_record && runtime::blocking(move || store.is_intact()).await)
+    }
+
     async fn http_url(&self, _: Route) -> TransportResult<Option<String>> {
         Ok(self.url.get().cloned())
     }

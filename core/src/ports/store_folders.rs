@@ -64,6 +64,18 @@ pub trait StoreFolders: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Deletes the current folder, atomically and durably. After a crash, the next [`StoreFolders::tidy`] removes its remains.
+    #[doc(hidden)]
+    fn delete(&self, _current: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// The size of the files of a store that is not open. Closing a file would end the locks that an open database holds.
+    #[doc(hidden)]
+    fn bytes(&self, _folder: &Path) -> io::Result<u64> {
+        Ok(0)
+    }
+
     /// The last argument of [`StoreFolders::set_doubt`].
     fn doubt(&self, folder: &Path) -> io::Result<Doubt>;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::lenders::{Image, Lenders};
-use super::{Mend, Upkeep, WAYS_OUT};
+use super::{Mend, Upkeep, WAYS_OUT, room};
 use crate::format::identity::{GroupId, RaftId};
 use crate::peers::Peers;
 use crate::ports::log_store::LogStore;
@@ -152,6 +152,13 @@ impl ClosedReplica<'_> {
                 .await
                 .map(Image::File);
         };
+        let reason = match lenders.image(provenance, store, raft_index).await {
+            Ok(image) => return Ok(image),
+            Err(reason) => reason,
+        };
+        if !self.upkeep.is_automatic || room::make(self.first, provenance, store).await.is_none() {
+            return Err(reason);
+        }
         lenders.image(provenance, store, raft_index).await
     }
 

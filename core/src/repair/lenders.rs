@@ -11,7 +11,7 @@ use crate::collections::{CollectMap, SharedSort};
 use crate::format::entry::Entry;
 use crate::format::identity::{GroupId, Membership, NodeId, RaftId, Standing};
 use crate::peers::Peers;
-use crate::ports::runtime::{self, Instant};
+use crate::ports::runtime::{self, Instant, join_all};
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::{Endpoint, Hello, Role, Route, Status, calls};
 use crate::raft::snapshots::Provenance;
@@ -151,6 +151,17 @@ impl Lenders {
             false if running.is_empty() => Err("no other node runs".to_owned()),
             false => Err(format!("the nodes {running:?} run, but are no majority without this one")),
         }
+    }
+
+    /// The lenders that are up to date, and have an intact store with the record `index`.
+    pub(super) async fn with_intact_store(&self, index: u64) -> Vec<RaftId> {
+        let asked = self.0.iter().map(|lender| async move {
+            let asking = calls::has_intact_store(&*lender.endpoint, lender.route, index);
+            let answer = runtime::timeout(FIRST_ANSWER_TIMEOUT, asking).await;
+            matches!(answer, Ok(Ok(true))).then_some(lender.route.to)
+        });
+        let asked: Vec<_> = asked.collect();
+        join_all(asked).await.into_iter().flatten().collect()
     }
 
     /// Borrows a snapshot from the first lender that can. The error is a sentence.

@@ -10,6 +10,7 @@
 //! | a snapshot, at the start | use an older one, or borrow one | one running replica | `files` |
 //! | the store of a state on disk, at the start | apply the whole log, or borrow an image | one running replica | `store` |
 //! | the store of a running replica | borrow an image | one running replica | `instance::healer` |
+//! | a store that takes the room for its replacement | delete it first | a majority of intact stores | `room` |
 //! | the state in memory | borrow a snapshot, and apply the log after it | a majority | `instance::rebuild` |
 //! | entries of a log that does not open | borrow them; the checksum of their write must match again | a copy | `refused` |
 //! | anything else that prevents the start | move all data aside, and replace the disk | a majority of each group | `refused` |
@@ -18,11 +19,12 @@
 //!
 //! 1. A replica keeps its id only if it keeps its vote and the end of its log. Otherwise it becomes a new member, which neither votes nor
 //!    counts until it has caught up.
-//! 2. A repair deletes only what has a good copy on the same disk. It moves all else aside.
+//! 2. A repair deletes only what has a good copy on the same disk. It moves all else aside. The one exception is in `room`.
 
 pub(crate) mod lenders;
 pub(crate) mod files;
 pub(crate) mod store;
+pub(crate) mod room;
 mod refused;
 
 use std::fmt;

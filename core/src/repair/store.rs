@@ -11,8 +11,8 @@ use crate::ports::runtime;
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::service::on_disk::live::LiveStore;
 
-/// `closed` is `None` if the node cannot borrow from others. A store follows from committed entries alone, and the old one moves aside.
-/// So this repair needs no permission.
+/// `closed` is `None` if the node cannot borrow from others. A store follows from committed entries alone, and the old one moves aside
+/// if the disk has [room](super::room) for both. So this repair needs no permission.
 pub(crate) async fn open(
     store: &Arc<LiveStore>,
     closed: Option<&ClosedReplica<'_>>,

@@ -15,6 +15,7 @@ use crate::ports::runtime::{self, Worker};
 use crate::ports::snapshot_store::{
     SnapshotFile, SnapshotMeta, read_sessions, read_sessions_without_keys, write_sessions,
 };
+use crate::service::on_disk::deletion::OldStore;
 use crate::service::on_disk::live::{LiveStore, View};
 use crate::service::on_disk::pace::Yielding;
 use crate::service::on_disk::streamed::{Imported, Original};
@@ -69,6 +70,12 @@ impl Replica {
             Ok(())
         });
         healing.await.map_err(io::Error::other)?
+    }
+
+    /// Deletes the store of a replica that [pauses](Replica::pause_for_image). The pause then lasts until it has another store.
+    pub(crate) async fn delete_store(&self, old: OldStore) -> io::Result<()> {
+        let store = self.store().ok_or_else(in_memory)?.clone();
+        self.run(JobSize::Large, move |_, _| store.delete(&old)).await.map_err(io::Error::other)?
     }
 
     /// Ends [`Replica::pause_for_image`].

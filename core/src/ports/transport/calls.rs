@@ -303,6 +303,10 @@ macro_rules! table_of_calls {
                 /// Whether the member's replica takes a streamed image in the method `snapshot`, and checks it itself.
                 takes_streamed_image(route: Route) -> Reply<bool>,
                     Replicate, REPEATABLE, "takes streamed image";
+                /// Whether the member's replica is up to date, has applied the record `index`, and knows of no fault in its store.
+                /// Release 0.2.4 lacks this call, which counts as no.
+                has_intact_store(route: Route, index: u64) -> Reply<bool>,
+                    Replicate, REPEATABLE, "has intact store";
                 /// The URL of a member's HTTP server, if it has one.
                 http_url(route: Route) -> Reply<Option<String>>,
                     Replicate, REPEATABLE, "http url";

@@ -110,6 +110,10 @@ impl SnapshotInstaller {
         match result {
             Ok(()) => telemetry.end_alarm(NO_ROOM),
             Err(failure) if failure.is_lack_of_room() => {
+                // The outdated store may be what takes the room.
+                if let Some(store) = self.provenance.replica.store() {
+                    store.wake_healer();
+                }
                 let text = format!("{NO_ROOM}, so this node cannot catch up: free some space");
                 // The program's subscriber may panic. The monitor reports that.
                 let _ =
@@ -185,7 +189,8 @@ impl SnapshotInstaller {
         send_done(replies, vote).await
     }
 
-    /// Passes the chunks to an import on another thread. The replica keeps its old store until consensus installs the new one.
+    /// Passes the chunks to an import on another thread. The replica keeps its old store until consensus installs the new one,
+    /// unless that has had to make room.
     async fn take_streamed(
         self: &Arc<Self>,
         store: Arc<LiveStore>,

@@ -76,6 +76,10 @@ pub(crate) struct LiveStore {
     pub(super) is_paused: AtomicBool,
     /// See [`LiveStore::take_output_bytes`].
     pub(super) output_bytes: AtomicU64,
+    /// See [`LiveStore::take_lacking_bytes`].
+    pub(super) lacking_bytes: AtomicU64,
+    /// The last record of a store that the start has refused, unless that store may belong to another log.
+    pub(super) refused_up_to: Mutex<Option<u64>>,
     /// The number of running exports.
     exports: AtomicU64,
     pub(crate) postponed: Postponed,
@@ -100,6 +104,8 @@ impl LiveStore {
             healer: OnceLock::new(),
             is_paused: AtomicBool::new(false),
             output_bytes: AtomicU64::new(0),
+            lacking_bytes: AtomicU64::new(0),
+            refused_up_to: Mutex::default(),
             exports: AtomicU64::new(0),
             postponed: Postponed::default(),
             changed: Notify::new(),
@@ -283,7 +289,7 @@ impl LiveStore {
     }
 
     /// A database goes on with files that somebody has deleted. The log must then not be purged.
-    fn check_folder(&self) -> io::Result<()> {
+    pub(super) fn check_folder(&self) -> io::Result<()> {
         let folder = &self.opened()?.folder;
         if self.setting().folders.format(folder)?.is_some() || *folder != self.opened()?.folder {
             return Ok(());

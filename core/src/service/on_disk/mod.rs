@@ -47,6 +47,7 @@ pub(crate) mod live;
 mod opened;
 mod start;
 pub(crate) mod healing;
+pub(crate) mod deletion;
 pub(crate) mod pace;
 mod blocks;
 pub(crate) mod pipe;

@@ -55,17 +55,23 @@ impl Opened {
             (None, Some(saved)) => (service.open)(path, Some(&mut &saved[..]))?,
             (None, None) => (service.open)(path, image)?,
         };
-        Ok(Opened {
+        let saved_bytes = saves_images.then(AtomicUsize::default);
+        Ok(Opened { saved_bytes, _scratch: scratch, ..Opened::of(store, folders, folder) })
+    }
+
+    /// Wraps a store that saves no images.
+    pub(super) fn of(store: Box<dyn AnyStore>, folders: Arc<dyn StoreFolders>, folder: PathBuf) -> Opened {
+        Opened {
             store,
             folder,
             folders,
             damage: Mutex::default(),
             scrubbed: AtomicU64::new(0),
             sync_failure: Mutex::default(),
-            saved_bytes: saves_images.then(AtomicUsize::default),
+            saved_bytes: None,
             saved_store_bytes: AtomicU64::new(0),
-            _scratch: scratch,
-        })
+            _scratch: None,
+        }
     }
 
     pub(super) fn commit(&self, transaction: Box<dyn AnyTransaction>) -> io::Result<()> {

@@ -69,8 +69,10 @@ impl LiveStore {
         }
         let synced = checkpoint.map(|checkpoint| checkpoint.head).unwrap_or_default();
         self.change(|| {
-            let (doubt, problem) = match without_panic(|| self.open_checked(folder.clone(), covered, synced))
-            {
+            let mut own_up_to = None;
+            let checked =
+                without_panic(|| self.open_checked(folder.clone(), covered, synced, &mut own_up_to));
+            let (doubt, problem) = match checked {
                 Ok(Some((opened, head))) => {
                     *lock(&self.current) = Some((Arc::new(opened), head));
                     return folders.set_doubt(&folder, Doubt::None).map(Ok);
@@ -87,6 +89,7 @@ impl LiveStore {
                 }
             };
             folders.set_doubt(&folder, doubt)?;
+            *lock(&self.refused_up_to) = own_up_to;
             Ok(Err(format!("the store {} cannot be used: {problem}", folder.display())))
         })
     }
@@ -117,17 +120,20 @@ impl LiveStore {
     }
 
     /// `covered` is the end of the newest checkpoint, and `synced` its head. Returns `None` for a sound store that is ahead of its log.
+    /// Sets `own_up_to` to the store's last readable record, unless the store may belong to another log.
     fn open_checked(
         &self,
         folder: PathBuf,
         covered: FenceState,
         synced: Head,
+        own_up_to: &mut Option<u64>,
     ) -> io::Result<Option<(Opened, Head)>> {
         let Setting { folders, log, .. } = self.setting();
         if folders.format(&folder)?.as_deref() != Some(self.service.format) {
             return Err(damaged(format!("it lacks the empty file `format-{}`", self.service.format)));
         }
         let doubt = folders.doubt(&folder)?;
+        *own_up_to = Some(0);
         let mut opened = Opened::new(&self.service, folders.clone(), folder, None)?;
         if folders.is_only_copy(&opened.folder) {
             tracing::warn!(target: "lovebird", "using the store {} without a check, because it is marked as the only copy", opened.folder.display());
@@ -141,6 +147,12 @@ impl LiveStore {
         }
         let head = Head::read(&*opened.store.view()?)?;
         let (last, index) = (head.last.index, covered.last_index);
+        let stamp_at = |index| {
+            let at = log.find(index).and_then(|raft_index| log.numbering_at(raft_index)).unwrap_or(covered);
+            Stamp { index: index.min(at.last_index), term: at.term, time: at.time }
+        };
+        let is_known = |stamp: Stamp| stamp == synced.last || stamp == stamp_at(stamp.index);
+        *own_up_to = is_known(head.last).then_some(last);
         if last < index || head.version < synced.version {
             return Err(damaged(format!(
                 "it is too old: it ends at record {last}, but had synced record {index}"
@@ -154,11 +166,6 @@ impl LiveStore {
         crate::sometimes!(last > index, "a store is ahead of its checkpoint at a start");
 
         // The log or the checkpoint must know the store's last record.
-        let stamp_at = |index| {
-            let at = log.find(index).and_then(|raft_index| log.numbering_at(raft_index)).unwrap_or(covered);
-            Stamp { index: index.min(at.last_index), term: at.term, time: at.time }
-        };
-        let is_known = |stamp: Stamp| stamp == synced.last || stamp == stamp_at(stamp.index);
         let end = log.state().last_index.max(index);
         if is_known(head.last) && (last <= end || doubt != Doubt::Rescued) {
             return Ok(Some((opened, head)));
@@ -172,6 +179,7 @@ impl LiveStore {
         }
         // With a whole log, other replicas would begin at its first entry, and never get the further effects.
         if doubt != Doubt::Rescued || log.state().purged.is_none() {
+            *own_up_to = Some(last);
             return Ok(None);
         }
         tracing::warn!(target: "lovebird", "the rescued log ends at record {end}. The store keeps the effects of the records up to {last}, but not their replies and events");

@@ -18,6 +18,7 @@
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::{Buf, Bytes};
 use tokio::sync::{mpsc, oneshot};
@@ -229,7 +230,9 @@ impl LiveStore {
             goes_on()?;
             runtime::rest(pipe::POLL_INTERVAL);
         }
-        let mut image = room.reserve_for(Purpose::Upkeep, expected_bytes)?.meter(content);
+        let reserved = room.reserve_for(Purpose::Upkeep, expected_bytes);
+        self.lacking_bytes.store(if reserved.is_ok() { 0 } else { expected_bytes }, Ordering::SeqCst);
+        let mut image = reserved?.meter(content);
         let claim = Claim { live: self.clone(), folder: self.change(|| self.begin_incoming())? };
         self.change(|| self.fill_incoming(&claim.folder, &mut image, head, &goes_on))?;
         Ok(Imported { claim, checkpoint, meta, file })
