@@ -73,7 +73,9 @@ impl LiveStore {
         let folders = &self.setting().folders;
         self.change(|| {
             let incoming = lock(&self.incoming);
-            if incoming.is_some() || folders.current()?.as_ref() != Some(&old.folder) {
+            // A new store ends the pause.
+            let has_resumed = self.is_open() && !self.is_paused();
+            if has_resumed || incoming.is_some() || folders.current()?.as_ref() != Some(&old.folder) {
                 return Err(io::Error::other("another store has arrived"));
             }
 
