@@ -148,8 +148,8 @@ class Site:
             os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(disk).free - (4 << 20))
 
     def outgrow_disk(self):
-        """The store takes 9 MB. Another program leaves room for commands, but not for a copy."""
-        for _ in range(150):
+        """The store takes 18 MB. Another program leaves room for commands, but not for a copy."""
+        for _ in range(300):
             self.cluster.write('{"account": "bob", "bytes": 60000}', "/commands")
         disk = self.small_disk()
         with (disk / "ballast").open("wb") as file:
@@ -257,7 +257,7 @@ TABLE = {
         Site.outgrow_disk,
         Named("no_room_for_copies", "enlarge the disk", "LovebirdNoRoomForCopies", True, CURRENT, FITS),
         program="ledger",
-        flags=("--store=sqlite",),
+        flags=("--store=sqlite", "--snapshot-records=30", "--keep-records=5"),
         size=1,
         needs="small disk",
     ),

@@ -8,6 +8,7 @@ mod every_file;
 mod files;
 mod healing;
 mod images;
+mod large_stores;
 mod redb_limits;
 mod small_disk;
 mod sql;

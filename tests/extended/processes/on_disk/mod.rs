@@ -6,6 +6,7 @@ mod full_disk;
 mod healing;
 mod kills;
 mod large_images;
+mod large_stores;
 mod ledger;
 mod power;
 mod power_cuts;
