@@ -230,6 +230,7 @@ impl GroupStore {
         let remains = self.dir.join(DELETED);
         if disk.exists(&remains)? {
             disk.remove_dir(&remains)?;
+            disk.sync_dir(&self.dir)?;
         }
         if current.is_some() {
             // An earlier process may have ended between the rename and its sync.
