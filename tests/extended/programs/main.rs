@@ -17,6 +17,7 @@ mod reported_wallet;
 mod savings;
 mod seats;
 mod shop;
+mod slow;
 mod table;
 mod warehouse;
 
@@ -42,6 +43,8 @@ const SUBCOMMANDS: &[(&str, Main)] = &[
     ("savings", savings::main),
     ("seats", seats::main),
     ("shop", shop::MAIN),
+    ("slow", slow::main),
+    ("slow_client", slow::client),
     ("table", table::main),
     ("warehouse", warehouse::main),
 ];
