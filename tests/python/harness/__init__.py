@@ -5,6 +5,7 @@
     ports        reserves free ports on loopback
     waiting      waits for a condition
     http         sends requests, and reads streams of events
+    load         offers requests at a fixed rate
     cluster      the nodes of a Lovebird program, and the operator's tool
     postgres     a PostgreSQL server
 

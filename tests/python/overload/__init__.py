@@ -1,0 +1,1 @@
+"""Offers real nodes more than they can do, through each way in. Needs `prlimit`."""
