@@ -2,5 +2,6 @@
 
 mod apply;
 mod blocked_leader;
+mod overload;
 mod primary;
 mod query;
