@@ -326,6 +326,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_new_connection_is_not_unused_before_the_server_has_listened_to_it() {
+        let (mut connection, _client) = connection();
+        for is_spare in [false, true] {
+            sleep(Duration::from_secs(2)).await;
+            assert!(connection.read_u8().now_or_never().is_none());
+            assert_eq!(connection.visitor.usage.spare_since().is_some(), is_spare);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_silent_connection_is_closed_if_its_client_owes_the_body() {
         let (mut connection, _client) = connection();
         let request = connection.visitor.usage.open_request();

@@ -28,6 +28,8 @@ struct State {
     unanswered: usize,
     /// Since when the connection has had nothing to do, if it has no open request.
     idle_since: Instant,
+    /// Whether the connection has looked for its first request. A starved node may do so long after the client has sent it.
+    has_listened: bool,
     /// Since when a handler waits for the rest of its request.
     receiving_since: Option<Instant>,
     /// Since when the client has no room for the rest of its response.
@@ -40,7 +42,7 @@ impl State {
     fn spare_since(&self) -> Option<Instant> {
         let since = match self.sending_since.or(self.receiving_since) {
             Some(stalled) => stalled + STALL_GRACE,
-            None if self.open_requests == 0 => self.idle_since + IDLE_GRACE,
+            None if self.open_requests == 0 && self.has_listened => self.idle_since + IDLE_GRACE,
             None => return None,
         };
         (since <= Instant::now()).then_some(since)
@@ -58,6 +60,7 @@ impl Usage {
             open_requests: 0,
             unanswered: 0,
             idle_since: Instant::now(),
+            has_listened: false,
             receiving_since: None,
             sending_since: None,
             is_asked_to_close: false,
@@ -87,6 +90,9 @@ impl Usage {
     pub(super) fn must_close(&self, connection: &Waker) -> bool {
         let mut state = lock(&self.0);
         state.connection.clone_from(connection);
+        if !std::mem::replace(&mut state.has_listened, true) {
+            state.idle_since = Instant::now();
+        }
         state.is_asked_to_close = state.is_asked_to_close && state.spare_since().is_some();
         state.is_asked_to_close
     }
