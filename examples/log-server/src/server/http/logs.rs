@@ -73,10 +73,13 @@ pub async fn put(named: Named, call: Call) -> Result<(StatusCode, Json<Value>), 
             Err(refusal) => return Err(refusal.into()),
         }
     }
-    let mut log = named.find(&call).await?.ok_or(Refusal::Outdated)?;
+    let if_created = |failure| if status == StatusCode::CREATED { unfinished(failure) } else { failure };
+    let mut has_stored = status == StatusCode::CREATED;
+    let mut log = named.find(&call).await.map_err(if_created)?.ok_or(Refusal::Outdated)?;
     if let Some(change) = settings.change_of(&log, schema)? {
-        catalog.propose(change).await?.reply?;
-        log = named.find(&call).await?.ok_or(Refusal::Outdated)?;
+        catalog.propose(change).await.map_err(Failure::from).map_err(if_created)?.reply?;
+        log = named.find(&call).await.map_err(unfinished)?.ok_or(Refusal::Outdated)?;
+        has_stored = true;
     }
 
     // A repeated request thus also completes a creation that has timed out.
@@ -89,7 +92,19 @@ pub async fn put(named: Named, call: Call) -> Result<(StatusCode, Json<Value>), 
     match writable {
         Ok(()) => Ok((status, Json(describe(&log)?))),
         Err(_) if shards::are_deleted(node, &log.id) => Err(Refusal::Outdated.into()),
-        Err(failure) => Err(failure),
+        Err(failure) => Err(if has_stored { unfinished(failure) } else { failure }),
+    }
+}
+
+/// Once a request has stored its settings, a passing failure must not say that it had no effect.
+fn unfinished(failure: Failure) -> Failure {
+    match failure.status() {
+        StatusCode::SERVICE_UNAVAILABLE => {
+            let text =
+                "the settings are stored, but the cluster was too busy to complete the request: repeat it";
+            Failure::new(StatusCode::GATEWAY_TIMEOUT, text)
+        }
+        _ => failure,
     }
 }
 
