@@ -58,7 +58,7 @@ impl Access {
         Ok(())
     }
 
-    fn target_of(&self, method: &Method, path: &str) -> (&str, Action) {
+    pub(super) fn target_of(&self, method: &Method, path: &str) -> (&str, Action) {
         let mounted = self.mounts.iter().find_map(|(prefix, name)| {
             let rest = path.strip_prefix(prefix).filter(|rest| rest.is_empty() || rest.starts_with('/'))?;
             Some((name, rest))

@@ -22,7 +22,9 @@ pub(super) struct Places {
     free: Arc<Semaphore>,
     taken: Mutex<Vec<Arc<Usage>>>,
     waiting: AtomicUsize,
-    pub(super) crowd: Crowd,
+    /// The requests with a body. Each kind leaves room for the other.
+    pub(super) commands: Crowd,
+    pub(super) queries: Crowd,
     /// Gets the connections that lose their place.
     refusals: Refusals,
 }
@@ -44,7 +46,8 @@ impl Places {
             free,
             taken: Mutex::default(),
             waiting: AtomicUsize::new(0),
-            crowd: Crowd::on(count),
+            commands: Crowd::on(count),
+            queries: Crowd::on(count),
             refusals,
         })
     }

@@ -18,6 +18,7 @@ use super::listener::Visitor;
 use super::{App, Call, Failure, json};
 use crate::Service;
 use crate::embed::failure::{OfOneAttempt, Rejected};
+use crate::security::Action;
 
 pub(super) fn all<S: Service>(own: Router<App<S>>, events: MethodRouter<App<S>>) -> Router<App<S>> {
     Router::new()
@@ -58,11 +59,12 @@ pub(super) fn guarded(
         request.extensions_mut().insert(bodies.clone());
         let turns = turns.clone();
         let intent = Intent::of(&request);
+        let is_query = access.target_of(request.method(), request.uri().path()).1 == Action::Query;
         let may_be_retry = intent == Intent::Write && request.headers().contains_key(IDEMPOTENCY_KEY);
         async move {
             let places = &visitor.places;
-            let write =
-                (intent == Intent::Write).then(|| places.crowd.admit(places.are_awaited())).transpose();
+            let crowd = if is_query { &places.queries } else { &places.commands };
+            let write = (intent == Intent::Write).then(|| crowd.admit(places.are_awaited())).transpose();
             let mut response = match checked.and(write) {
                 Ok(_write) => {
                     turns

@@ -1,8 +1,9 @@
 //! A client's side of [shedding load](crate::write). A busy leader puts commands off, so they wait in their clients.
 //!
-//! The client learns its *share*: the number of commands that the leader takes from it in a round. It then sends one message of twice that
-//! size at a time, and pauses if the leader has taken none. It also learns how fast its queue moves, and refuses a new call at once if
-//! that would [wait too long](Overload).
+//! A *round* lasts until the leader puts a command off, and all messages have their answers. The client learns its *share*: the number of
+//! commands that the leader takes from one message, or in one round if that is less. It keeps its messages below that, and pauses after a
+//! round in which the leader has taken nothing. It also learns how fast its queue moves, and refuses a new call at once if that would
+//! [wait too long](Overload).
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,6 +11,7 @@ use std::time::Duration;
 
 use crate::ports::overload::{Overload, WAIT_MIN};
 use crate::ports::runtime::{self, Instant, lock};
+use crate::write::proposer::ENTRY_TIME;
 
 /// The client forgets all this once neither the leader nor itself has refused a command for this time.
 const MEMORY: Duration = Duration::from_secs(2);
@@ -21,10 +23,10 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// A round counts as at most this long. One slow command says little about the next.
-const ROUND_MAX: Duration = Duration::from_secs(1);
+/// An answer is expected to take at most this long. One slow command says little about the next.
+const LATENCY_MAX: Duration = Duration::from_secs(1);
 
-/// The client never refuses a call while it holds fewer commands than this many shares. So each round offers the leader more than it takes.
+/// The client never refuses a call while it holds fewer commands than this many shares. So its refusals cannot leave the leader idle.
 const HELD_SHARES: usize = 3;
 
 /// See the module. The sending task and the callers share it.
@@ -39,11 +41,11 @@ pub(super) struct BackOff {
 struct Busy {
     ends: Instant,
     share: usize,
+    /// When the leader last put a command off, or the share last grew.
     share_set: Instant,
-    /// Whether the leader has put commands off since it last took a whole message.
-    is_put_off: bool,
+    answered_in_round: usize,
     pause: Duration,
-    round: Duration,
+    latency: Duration,
     /// The recent time in which the client has waited for the leader, and the commands that were answered in it.
     waited: Duration,
     answered: usize,
@@ -54,11 +56,21 @@ struct Busy {
 
 /// What the leader has done with one message.
 #[derive(Clone, Copy)]
-pub(super) struct Round {
+pub(super) struct Answer {
     pub(super) sent: Instant,
     pub(super) commands: usize,
     pub(super) answered: usize,
     pub(super) is_put_off: bool,
+}
+
+/// How the commands that were put off go again.
+#[derive(Default)]
+pub(super) struct NextRound {
+    pub(super) pause: Duration,
+    /// The time that an answer will take.
+    pub(super) latency: Duration,
+    /// Whether the leader has been busy for more than a moment.
+    pub(super) is_lasting: bool,
 }
 
 impl BackOff {
@@ -75,10 +87,10 @@ impl BackOff {
         Some(work(busy.as_mut()?, now))
     }
 
-    pub(super) fn note(&self, round: Round) {
-        if self.with(|busy, now| busy.note(round, now)).is_none() && round.is_put_off {
-            let mut busy = Busy::before(round);
-            busy.note(round, Instant::now());
+    pub(super) fn note(&self, answer: Answer) {
+        if self.with(|busy, now| busy.note(answer, now)).is_none() && answer.is_put_off {
+            let mut busy = Busy::before(answer);
+            busy.note(answer, Instant::now());
             let mut slot = lock(&self.busy);
             *slot = Some(busy);
             self.is_busy.store(true, Ordering::Relaxed);
@@ -87,25 +99,11 @@ impl BackOff {
 
     /// The most commands that a message should have.
     pub(super) fn message_commands(&self) -> usize {
-        self.with(|busy, _| busy.share * 2).unwrap_or(usize::MAX)
+        self.with(|busy, _| busy.message_commands()).unwrap_or(usize::MAX)
     }
 
-    /// Whether a further message in flight would only be put off.
-    pub(super) fn sends_singly(&self) -> bool {
-        self.with(|busy, _| busy.is_put_off).unwrap_or(false)
-    }
-
-    /// Returns the pause before the commands that were put off go again, and the time that their answer will then take.
-    pub(super) fn next_round(&self) -> (Duration, Duration) {
-        let next = |busy: &mut Busy, now| {
-            // Clients that were put off together must not return together.
-            let pause = busy.pause.mul_f64(0.5 + (runtime::random_u64() % 512) as f64 / 1024.0);
-            busy.pause = (busy.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
-            busy.waited += pause;
-            busy.counted = now + pause;
-            (pause, busy.round)
-        };
-        self.with(next).unwrap_or_default()
+    pub(super) fn end_round(&self) -> NextRound {
+        self.with(Busy::end_round).unwrap_or_default()
     }
 
     /// Whether the client refuses a new call with this timeout. `held` counts the commands that have no outcome yet.
@@ -116,14 +114,14 @@ impl BackOff {
 }
 
 impl Busy {
-    fn before(first: Round) -> Busy {
+    fn before(first: Answer) -> Busy {
         Busy {
             ends: first.sent,
             share: first.commands,
             share_set: first.sent,
-            is_put_off: true,
+            answered_in_round: 0,
             pause: PAUSE_MIN,
-            round: Duration::ZERO,
+            latency: Duration::ZERO,
             waited: Duration::ZERO,
             answered: 0,
             counted: first.sent,
@@ -131,36 +129,63 @@ impl Busy {
         }
     }
 
-    fn note(&mut self, Round { sent, commands, answered, is_put_off }: Round, now: Instant) {
+    /// The cost of commands varies, and a message that the leader divides ends its round.
+    fn message_commands(&self) -> usize {
+        self.share - self.share / 4
+    }
+
+    fn note(&mut self, Answer { sent, answered, is_put_off, .. }: Answer, now: Instant) {
         self.waited += sent.max(self.counted).until(now);
         self.counted = now;
         self.answered += answered;
+        self.answered_in_round += answered;
         if self.waited > MEMORY {
             self.waited /= 2;
             self.answered = self.answered.div_ceil(2);
         }
-        if answered > 0 {
-            self.pause = Duration::ZERO;
-            self.round = sent.until(now).min(ROUND_MAX);
-        }
         if is_put_off {
             self.ends = now + MEMORY;
-            self.is_put_off = true;
-            self.share = if answered > 0 { answered } else { self.share.min(commands).div_ceil(2) };
             self.share_set = now;
-        } else if answered > 0 {
-            self.is_put_off = false;
-            if answered >= self.share * 2 || self.share_set.until(now) >= PROBE_INTERVAL {
-                self.share = (self.share * 2).min(usize::from(u16::MAX));
-                self.share_set = now;
-            }
+        }
+        if answered == 0 {
+            return;
+        }
+        self.latency = sent.until(now).min(LATENCY_MAX);
+        let was_too_short = answered >= self.message_commands() && self.latency < ENTRY_TIME / 2;
+        if is_put_off {
+            self.share = answered;
+        } else if was_too_short || self.share_set.until(now) >= PROBE_INTERVAL {
+            self.share = (self.share * 2).min(usize::from(u16::MAX));
+            self.share_set = now;
         }
     }
 
+    fn end_round(&mut self, now: Instant) -> NextRound {
+        let mut pause = Duration::ZERO;
+        match std::mem::take(&mut self.answered_in_round) {
+            0 => {
+                self.share = self.share.div_ceil(2);
+                // Clients that were put off together must not return together.
+                pause = self.pause.mul_f64(0.5 + (runtime::random_u64() % 512) as f64 / 1024.0);
+                self.pause = (self.pause * 2).min(PAUSE_MAX);
+            }
+            answered => {
+                self.share = self.share.min(answered);
+                self.pause = PAUSE_MIN;
+            }
+        }
+        self.waited += pause;
+        self.counted = now + pause;
+        NextRound { pause, latency: self.latency, is_lasting: self.is_lasting() }
+    }
+
+    /// The first rounds may only show a pause of the leader's process.
+    fn is_lasting(&self) -> bool {
+        self.waited >= WAIT_MIN
+    }
+
     fn refuses(&mut self, timeout: Duration, held: usize, now: Instant) -> bool {
-        // The first rounds may only show a pause of the leader. And a queue that the leader empties shows nothing of its speed.
-        let knows_speed = self.waited >= WAIT_MIN && (self.is_put_off || self.overload.lasts(now));
-        if !knows_speed || held < self.share * HELD_SHARES {
+        if !self.is_lasting() || held < self.share * HELD_SHARES {
             return false;
         }
         let wait = self.waited.mul_f64(held as f64 / self.answered.max(1) as f64);

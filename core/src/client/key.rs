@@ -78,7 +78,7 @@ pub(super) enum NotOpened {
 impl<S: Service> Client<S> {
     /// Proposes a command under a numbered key. If the key was used before for the same command, returns the first reply.
     ///
-    /// If you drop the future, the command is not cancelled. You can call `propose_as` again with the same key, even from another process.
+    /// If you drop the future, the command may still take effect. You can call `propose_as` again with the same key, even from another process.
     ///
     /// ```no_run
     /// # use lovebird_core::{client::{Client, Key}, error::ProposeError, service::Service};

@@ -83,7 +83,7 @@ impl<S: Service> Leader<S> {
     }
 
     /// Proposes a fenced command. Once it is sent, the call waits until its outcome is known or the term ends, without a timeout. So a task
-    /// never plans again while its last plan may still take effect. Dropping the future gives that up: it does not cancel the command.
+    /// never plans again while its last plan may still take effect. Dropping the future gives that up: the command may still take effect.
     ///
     /// If the group has [skipped](Cause::Skipped) two commands from this method within a minute, the next one waits for the rest of that
     /// minute. So a task that repeats a command which fails does not hold up other clients, even if it panics

@@ -10,8 +10,8 @@ use crate::ports::runtime::Instant;
 /// No call is refused for a wait that is shorter than this.
 pub(crate) const WAIT_MIN: Duration = Duration::from_millis(500);
 
-/// A wait that is shorter than this does not begin an overload, however short the timeout of its call is.
-const FIRST_WAIT_MIN: Duration = Duration::from_secs(1);
+/// A shorter wait does not begin an overload. So an impatient caller cannot have others refused, who could wait.
+const FIRST_WAIT_MIN: Duration = Duration::from_millis(3500);
 
 /// An overload ends this long after its last refusal.
 const CALM: Duration = Duration::from_secs(1);
@@ -29,12 +29,10 @@ impl Overload {
 
     /// Whether a call with this timeout is refused instead of waiting for this time.
     pub(crate) fn refuses(&mut self, wait: Duration, timeout: Duration, now: Instant) -> bool {
-        let patience = match self.lasts(now) {
-            true => (timeout / 10).max(WAIT_MIN),
-            false => (timeout / 4 * 3).max(FIRST_WAIT_MIN),
-        };
-        let is_refused = wait > patience;
-        if is_refused {
+        let lasts = self.lasts(now);
+        let patience = if lasts { timeout / 10 } else { timeout / 4 * 3 };
+        let is_refused = wait > patience.max(WAIT_MIN);
+        if is_refused && (lasts || wait > FIRST_WAIT_MIN) {
             self.ends = Some(now + CALM);
         }
         is_refused
@@ -52,7 +50,9 @@ mod tests {
         let ms = Duration::from_millis;
         for (at, wait, timeout, is_refused) in [
             (0, 3_700, 5_000, false),
-            (0, 900, 10, false),
+            (0, 400, 10, false),
+            (0, 1_500, 1_000, true),
+            (0, 1_500, 5_000, false),
             (0, 3_800, 5_000, true),
             (900, 600, 5_000, true),
             (1_800, 400, 5_000, false),

@@ -8,6 +8,9 @@ const MEMORY: f64 = 0.75;
 /// Below this time for a command, [`Cost::commands_in`] allows more commands than were measured last.
 const PROBED_MAX: Duration = Duration::from_millis(500);
 
+/// A measurement counts as at most this long. An entry then has one command anyway, and a longer pause would be remembered for longer.
+const SAMPLE_MAX: Duration = Duration::from_secs(1);
+
 /// The average time of the recent commands. Zero until the first has been measured.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cost {
@@ -20,7 +23,7 @@ impl Cost {
     /// Notes that these commands have taken this time together.
     pub(crate) fn note(&mut self, commands: u64, took: Duration) {
         if commands > 0 {
-            self.seconds = self.seconds * MEMORY + took.as_secs_f64();
+            self.seconds = self.seconds * MEMORY + took.min(SAMPLE_MAX).as_secs_f64();
             self.commands = self.commands * MEMORY + commands as f64;
             self.last_commands = commands;
         }
@@ -69,7 +72,7 @@ mod tests {
 
     #[test]
     fn entries_grow_again_after_a_long_command_and_beside_a_slow_commit() {
-        for (first_ms, fixed_ms, rounds) in [(25_000, 0, 25), (300, 0, 12), (300, 300, 14)] {
+        for (first_ms, fixed_ms, rounds) in [(25_000, 0, 14), (300, 0, 12), (300, 300, 14)] {
             let mut cost = Cost::default();
             cost.note(1, Duration::from_millis(first_ms));
             let mut sizes = entries(cost, Duration::from_millis(fixed_ms), Duration::from_micros(1));

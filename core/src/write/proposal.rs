@@ -67,7 +67,7 @@ impl Queued for Proposal {
     }
 
     fn can_batch_with(&self, first: &Self) -> bool {
-        self.codec == first.codec && self.kind == first.kind
+        self.codec == first.codec && self.kind == first.kind && self.is_of_link() == first.is_of_link()
     }
 
     fn take_out(&self, (): &mut ()) -> bool {
@@ -88,29 +88,32 @@ impl Proposal {
         self.sender.reply(outcome);
     }
 
-    fn first_number(&self) -> Option<Number> {
-        Some(records_in(&self.batch).next()?.ok()?.number)
+    fn numbers(&self) -> impl Iterator<Item = Number> {
+        records_in(&self.batch).flatten().map(|record| record.number)
+    }
+
+    fn is_of_link(&self) -> bool {
+        self.numbers().next().and_then(LinkId::of).is_some()
     }
 
     /// Whether a busy leader may take only the first of these records.
     pub(super) fn may_be_divided(&self) -> bool {
-        self.first_number().is_some_and(may_end_before)
+        let mut numbers = self.numbers();
+        numbers.next().zip(numbers.next()).is_some_and(|(first, second)| may_end_between(first, second))
     }
 
     /// Whether a busy leader may refuse this proposal. Openings cost nothing. A leader's task and a link send one thing after the other,
     /// and would starve if they had to compete with a crowd.
     pub(super) fn may_be_put_off(&self) -> bool {
-        self.kind == ProposalKind::Commands
-            && self.only_in_term.is_none()
-            && self.first_number().and_then(LinkId::of).is_none()
+        self.kind == ProposalKind::Commands && self.only_in_term.is_none() && !self.is_of_link()
     }
 }
 
-/// Whether an entry may end before the record with this number, in the middle of a proposal. Records without a session may be one call's
-/// batch, which is committed as a whole. A link's records are one, too.
+/// Whether an entry may end between two records with these numbers, in the middle of a proposal. Records without a session may be one
+/// call's batch, which is committed as a whole. The items under one key share their number. They stay together, and so do a link's records.
 #[inline]
-pub(super) fn may_end_before(number: Number) -> bool {
-    number.session != 0 && LinkId::of(number).is_none()
+pub(super) fn may_end_between(earlier: Number, later: Number) -> bool {
+    later.session != 0 && later != earlier && LinkId::of(later).is_none()
 }
 
 /// The sender of a proposal. Each sender gets exactly one reply. If a `Sender` is dropped without a reply, the outcome is `Unknown`. This

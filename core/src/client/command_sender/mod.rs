@@ -30,7 +30,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use smallvec::SmallVec;
 
-use super::back_off::{BackOff, Round};
+use super::back_off::{Answer, BackOff};
 use super::callers::{CallerId, Delivery, SHORT_REPLY_BYTES_MAX};
 use super::command::{Command, Numbering, number, timeout_for};
 use super::{Denials, Nodes, millis, read_opened};
@@ -287,7 +287,6 @@ impl CommandSender {
                 && !stream.failed
                 && !stream.messages.in_flight.values().any(|message| message.opens)
                 && self.window_has_room()
-                && (stream.messages.in_flight.is_empty() || !self.back_off.sends_singly())
                 && !is_asking
                 && !waiting.is_closed();
             tokio::select! {
@@ -415,7 +414,7 @@ impl CommandSender {
                 }
             }
         }
-        self.back_off.note(Round {
+        self.back_off.note(Answer {
             sent: message.sent,
             commands,
             answered: finished.len(),

@@ -6,6 +6,7 @@ use bytes::BytesMut;
 
 use super::in_flight::InFlight;
 use super::{CommandSender, MESSAGE_BYTES_MAX, Message, Slot, Stream, TICK};
+use crate::client::back_off::NextRound;
 use crate::client::callers::Callers;
 use crate::client::command::{Command, number};
 use crate::planted::{self, Bug};
@@ -34,12 +35,12 @@ impl CommandSender {
         crate::sometimes!("a client backs off from a busy leader");
         self.recover(stream);
         (stream.failed, stream.is_put_off) = (false, false);
-        let (pause, round) = self.back_off.next_round();
+        let NextRound { pause, latency, is_lasting } = self.back_off.end_round();
         let until = Instant::now() + pause;
         loop {
             // The leader should do no work for a caller who has left, or who will have left when the answer comes.
             let is_in_vain = |command: &Command, callers: &Callers| {
-                command.deadline <= until + round || !callers.has_ticket(command.caller)
+                is_lasting && (command.deadline <= until + latency || !callers.has_ticket(command.caller))
             };
             for command in self.waiting.remove_if(is_in_vain) {
                 command.finish(&self.waiting, Outcome::NotCommitted(Refusal::overloaded()));

@@ -23,7 +23,7 @@ impl<S: Service<Proposal: Keyed>> GroupClient<S> {
     ///
     /// All groups work at the same time. Each gets its commands in pieces of 8,192 or about 4 MiB, and the timeout applies to each piece.
     /// If a group is unavailable or overloaded, its later pieces are not sent, and end with [`ProposeError::NotCommitted`]. If you drop
-    /// the future, the pieces that were sent are not cancelled.
+    /// the future, the pieces that were sent may still take effect.
     #[must_use = "each command can fail"]
     pub async fn propose_all(&self, proposals: &[S::Proposal]) -> Vec<Outcome<S>> {
         let count = self.count();

@@ -52,7 +52,7 @@ use crate::replica::{Ask, JobSize, Readable, Replica};
 use crate::service::allowance::Allowance;
 use crate::service::context::Context;
 use crate::service::on_disk::live::Unanswered;
-use shedding::{Arrival, OVERLOADED, Shedding};
+use shedding::{OVERLOADED, Shedding, Waited};
 use waiting::{Part, PendingParts, parts};
 
 #[cfg(all(test, not(madsim)))]
@@ -371,33 +371,33 @@ impl Message {
         if let Some(reason) = self.server.replica.reason_not_to_read() {
             return self.fail(parts.into_iter().map(|part| (part, reason.to_owned(), false)).collect()).await;
         }
-        let arrival = self.server.shedding.arrive();
         if self.server.replica.store().is_none() {
-            return self.answer_in_turn(parts, arrival).await;
+            return self.answer_in_turn(parts).await;
         }
         let each = parts.iter().map(|part| part.count).sum::<u32>().div_ceil(VIEWS_OF_MESSAGE);
         let pieces: Vec<_> = parts.into_iter().flat_map(|part| part.split(each)).map(Ok).collect();
         stream::iter(pieces)
-            .try_for_each_concurrent(VIEWS_MAX, |piece| self.answer_in_turn(vec![piece], arrival))
+            .try_for_each_concurrent(VIEWS_MAX, |piece| self.answer_in_turn(vec![piece]))
             .await
     }
 
     /// If necessary, uses several jobs of the replica.
-    async fn answer_in_turn(&self, parts: Vec<Part>, arrival: Arrival) -> Result<(), ClientGone> {
+    async fn answer_in_turn(&self, parts: Vec<Part>) -> Result<(), ClientGone> {
         let parts: Arc<[Part]> = parts.into();
         let mut cursor = Cursor::default();
         let queries = parts.iter().map(|part| u64::from(part.count)).sum();
         let size = JobSize::of(queries, parts.iter().map(|part| part.batch.len() as u64).sum());
         let at_least = parts.iter().map(|part| part.at_least).max().unwrap_or(0);
+        let begun = Instant::now();
+        let mut waited = Waited::default();
         while cursor.part < parts.len() {
             let room = self.replies.reserve().await.map_err(|_| ClientGone)?;
             let job_parts = parts.clone();
             let Part { deadline, is_cut_short, .. } = parts[cursor.part];
+            let turn = self.server.jobs.clone().acquire_owned();
+            let admitting = self.server.shedding.admit(turn, &mut waited, begun.until(deadline));
             let answering = async move {
-                let permit = self.server.jobs.clone().acquire_owned().await;
-                if !self.server.shedding.admits(arrival, deadline) {
-                    return Err((OVERLOADED.to_owned(), is_cut_short));
-                }
+                let permit = admitting.await.ok_or_else(|| (OVERLOADED.to_owned(), is_cut_short))?;
                 let job = move |mut state: Readable<'_>, context: &Context| {
                     let _permit = permit;
                     let ask: Ask<'_> = &mut |query, answers| state.query(context, query, answers);

@@ -2,6 +2,7 @@
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use crate::ports::overload::{Overload, WAIT_MIN};
 use crate::ports::runtime::{Instant, lock};
@@ -19,32 +20,36 @@ pub(super) struct Shedding {
     overload: Mutex<Overload>,
 }
 
-/// The moment from which some queries have waited only for their turn.
-#[derive(Clone, Copy)]
-pub(super) struct Arrival {
-    at: Instant,
+/// How long some queries have waited for their turns so far, and behind how many jobs of others.
+#[derive(Default)]
+pub(super) struct Waited {
+    time: Duration,
     jobs: u64,
 }
 
 impl Shedding {
-    pub(super) fn arrive(&self) -> Arrival {
-        Arrival { at: Instant::now(), jobs: self.jobs.load(Ordering::Relaxed) }
-    }
-
-    /// Whether a job may begin for these queries, now that it is their turn.
-    pub(super) fn admits(&self, arrival: Arrival, deadline: Instant) -> bool {
+    /// Waits for the next `turn` of some queries that must be answered within `timeout`. Returns `None` if they are refused instead.
+    pub(super) async fn admit<T>(
+        &self,
+        turn: impl Future<Output = T>,
+        waited: &mut Waited,
+        timeout: Duration,
+    ) -> Option<T> {
+        let jobs_before = self.jobs.load(Ordering::Relaxed);
+        let begun = Instant::now();
+        let turn = turn.await;
         let now = Instant::now();
-        let waited = arrival.at.until(now);
-        if waited > WAIT_MIN {
+        waited.time += begun.until(now);
+        waited.jobs += self.jobs.load(Ordering::Relaxed) - jobs_before;
+        if waited.time > WAIT_MIN {
             let mut overload = lock(&self.overload);
-            let has_queued =
-                overload.lasts(now) || self.jobs.load(Ordering::Relaxed) - arrival.jobs >= JOBS_MIN;
-            if has_queued && overload.refuses(waited, arrival.at.until(deadline), now) {
+            if (overload.lasts(now) || waited.jobs >= JOBS_MIN) && overload.refuses(waited.time, timeout, now)
+            {
                 crate::sometimes!("a replica refuses queries that have waited too long");
-                return false;
+                return None;
             }
         }
         self.jobs.fetch_add(1, Ordering::Relaxed);
-        true
+        Some(turn)
     }
 }

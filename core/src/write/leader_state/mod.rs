@@ -39,7 +39,7 @@ use crate::service::panics::contain;
 use crate::session::{KeyBudgets, Opening, Sessions, WhenFull, batch_name};
 use crate::write::door::{Allowance, Door};
 use crate::write::planner::ExecutionTimer;
-use crate::write::proposal::{Batch, may_end_before};
+use crate::write::proposal::{Batch, may_end_between};
 use crate::write::proposer::ENTRY_TIME;
 use failing_sessions::FailingSessions;
 use just_skipped::JustSkipped;
@@ -338,15 +338,18 @@ impl LeaderState {
         let mut entering = 0;
         let mut needs_confirmation = false;
         let mut allowance = self.door.as_ref().map(Door::allowance);
+        let mut earlier = Number::NONE;
         for (place, record) in (0..).zip(records_in(&batch.batch)) {
             let record = record.expect("the propose server has checked the batch");
             let number = record.number;
-            if (entering >= batch.records_max && may_end_before(number)) || self.has_executed_enough(entering)
+            if (entering >= batch.records_max && may_end_between(earlier, number))
+                || self.has_executed_enough(entering)
             {
                 crate::sometimes!("a leader puts off the rest of a long proposal");
                 decisions.push(Decision::PutOff(batch.count - place));
                 break;
             }
+            earlier = number;
             // Consecutive commands of one session enter its table together, as a range.
             if !self.open_range.is_some_and(|last| number.continues(last)) {
                 self.close_range();

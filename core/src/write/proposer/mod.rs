@@ -49,7 +49,7 @@ use crate::write::door::Door;
 use crate::write::forwarder::{End, forward_queued};
 use crate::write::planner::Planner;
 use crate::write::proposal::Proposal;
-pub(super) use shedding::ENTRY_TIME;
+pub(crate) use shedding::ENTRY_TIME;
 
 /// Interval at which proposals are checked for timeouts.
 const TICK: Duration = Duration::from_millis(20);

@@ -20,7 +20,7 @@ use crate::ports::transport::refusal::Refusal;
 use crate::replica::cost::Cost;
 use crate::write::proposal::Proposal;
 
-pub(in crate::write) const ENTRY_TIME: Duration = Duration::from_millis(150);
+pub(crate) const ENTRY_TIME: Duration = Duration::from_millis(150);
 const AHEAD_MAX: Duration = Duration::from_millis(100);
 const QUEUE_TIME: Duration = Duration::from_millis(500);
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lovebird::clients::Committed;
+
 use lovebird::settings::Config;
-use lovebird::{Client, Context, OnceKey, Primary, ProposeError, Read, Service};
+use lovebird::{Client, Committed, Context, OnceKey, Primary, ProposeError, Read, Service};
 use lovebird_core::ports::transport::Health;
 use lovebird_tests::in_memory::{ALL, Cluster, HookedSum, ServiceCall, rest};
 use lovebird_tests::services::scripted::{COUNTING, Rules, State};
