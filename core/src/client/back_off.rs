@@ -174,6 +174,11 @@ impl Busy {
                 self.pause = PAUSE_MIN;
             }
         }
+        // The leader never divides a message without a session, so only the time shows that one is too long.
+        if self.is_lasting() {
+            let in_two_entries = (ENTRY_TIME * 2).div_duration_f64(self.waited) * self.answered as f64;
+            self.share = self.share.min(in_two_entries as usize).max(1);
+        }
         self.waited += pause;
         self.counted = now + pause;
         NextRound { pause, latency: self.latency, is_lasting: self.is_lasting() }

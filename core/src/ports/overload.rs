@@ -13,8 +13,8 @@ pub(crate) const WAIT_MIN: Duration = Duration::from_millis(500);
 /// A shorter wait does not begin an overload. So an impatient caller cannot have others refused, who could wait.
 const FIRST_WAIT_MIN: Duration = Duration::from_millis(3500);
 
-/// An overload ends this long after its last refusal.
-const CALM: Duration = Duration::from_secs(1);
+/// An overload ends this long after its last refusal. A slight one needs some time to fill the queue again.
+const CALM: Duration = Duration::from_secs(5);
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -57,7 +57,7 @@ mod tests {
             (900, 600, 5_000, true),
             (1_800, 400, 5_000, false),
             (1_800, 5_000, 60_000, false),
-            (2_000, 3_700, 5_000, false),
+            (6_000, 3_700, 5_000, false),
         ] {
             assert_eq!(
                 overload.refuses(ms(wait), ms(timeout), start + ms(at)),
