@@ -335,6 +335,10 @@ impl Handler {
         Ok(serves && has_record && runtime::blocking(move || store.is_intact()).await)
     }
 
+    async fn awaits_store(&self, _: Route) -> TransportResult<bool> {
+        Ok(self.instance.replica.store().is_some_and(|store| store.is_paused()))
+    }
+
     async fn http_url(&self, _: Route) -> TransportResult<Option<String>> {
         Ok(self.url.get().cloned())
     }

@@ -12,7 +12,7 @@
 //! | 4. It gets a [streamed image](crate::service::on_disk::streamed) from its leader, or borrows one | continues as after any streamed image |
 //!
 //! A replica that pauses or starts vouches for no other. So of two replicas that delete at once, at least one does not count on the
-//! other, and the majority that the later one has found remains.
+//! other, and the majority that the later one has found remains. When voters leave, a replica that pauses counts as absent.
 
 use std::sync::Arc;
 

@@ -307,6 +307,10 @@ macro_rules! table_of_calls {
                 /// Release 0.2.4 lacks this call, which counts as no.
                 has_intact_store(route: Route, index: u64) -> Reply<bool>,
                     Replicate, REPEATABLE, "has intact store";
+                /// Whether the member's replica pauses until it has another store. It may have deleted its own, or be about to.
+                /// Release 0.2.4 lacks this call, which counts as no.
+                awaits_store(route: Route) -> Reply<bool>,
+                    Replicate, REPEATABLE, "awaits store";
                 /// The URL of a member's HTTP server, if it has one.
                 http_url(route: Route) -> Reply<Option<String>>,
                     Replicate, REPEATABLE, "http url";

@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use lovebird::OnDisk;
+use lovebird::operations::Change;
 use lovebird::settings::Config;
 use lovebird::status::Health;
 use lovebird_storage::Disk;
 use lovebird_storage::disk::Call;
-use lovebird_tests::in_memory::{Cluster, steady, until};
+use lovebird_tests::in_memory::{Cluster, operator, steady, until};
 use tokio::time::sleep;
 
 use super::sql::{Service, Sql, run};
@@ -149,6 +150,42 @@ async fn a_replica_without_a_store_elects_the_next_sender() {
 
 fn is_deletion(call: &Call) -> bool {
     matches!(call, Call::Rename(_, to) if to.ends_with("deleted"))
+}
+
+/// Node 3 deletes its outdated store, and another program takes the freed room. Returns that store.
+async fn strand(cluster: &Cluster<Service>) -> Vec<String> {
+    outdate(cluster, &[3]).await;
+    let old = stores(cluster, 3);
+    let disk = cluster.disk(3).clone();
+    let has_begun = AtomicBool::new(false);
+    cluster.disk(3).on_call(move |call| {
+        has_begun.fetch_or(is_deletion(call), Ordering::SeqCst);
+        // A stream writes its checkpoint before it reserves its room.
+        if has_begun.load(Ordering::SeqCst)
+            && matches!(call, Call::Create(path) if path.starts_with("snapshots"))
+        {
+            disk.on_call(|_| {});
+            disk.leave_free(6 * FLOOR);
+        }
+    });
+    cluster.heal_all();
+    until("the store is deleted", || stores(cluster, 3).is_empty().then_some(())).await;
+    sleep(Duration::from_secs(10)).await;
+    old
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn a_replica_without_a_store_keeps_the_copies_that_it_has_counted_on() {
+    let cluster = with_large_stores(3, true).await;
+    let old = strand(&cluster).await;
+    let operator = operator(&cluster, &[1]).with_timeout(Duration::from_secs(20));
+    let refusal = operator.change(Change::Remove { node: 2 }, None, |_| {}).await.unwrap_err();
+    assert!(refusal.to_string().contains("the nodes [3] wait for a new store"), "{refusal}");
+
+    cluster.disk(3).set_size(Some(200 * FLOOR));
+    assert_replaced(&cluster, 3, &old).await;
+    operator.change(Change::Remove { node: 2 }, None, |_| {}).await.unwrap();
 }
 
 fn is_import(call: &Call) -> bool {
