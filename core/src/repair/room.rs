@@ -83,7 +83,8 @@ async fn delete_if_safe(
     }
     let measured = store.clone();
     let (old, spare_bytes) = runtime::blocking(move || (measured.old_store(), spare_bytes(&measured))).await;
-    let old = old.ok_or("it is gone already, is marked as the only copy, or may belong to another log")?;
+    let old =
+        old.ok_or("it is gone already, is marked as the only copy, or may have records that the log lacks")?;
     check_room(needed_bytes, old.bytes, spare_bytes).map_err(|objection| objection.to_string())?;
 
     // Then ask the others. Each must have all that this store has.

@@ -49,7 +49,7 @@ impl LiveStore {
             && self.check_folder().is_ok()
     }
 
-    /// `None` if there is no store, if an operator has marked it as the only copy, or if it may belong to another log.
+    /// `None` if there is no store, if an operator has marked it as the only copy, or if it may have records that the log lacks.
     pub(crate) fn old_store(&self) -> Option<OldStore> {
         let folders = &self.setting().folders;
         let folder = folders.current().ok()?.filter(|folder| !folders.is_only_copy(folder))?;

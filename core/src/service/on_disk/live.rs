@@ -78,7 +78,7 @@ pub(crate) struct LiveStore {
     pub(super) output_bytes: AtomicU64,
     /// See [`LiveStore::take_lacking_bytes`].
     pub(super) lacking_bytes: AtomicU64,
-    /// The last record of a store that the start has refused, unless that store may belong to another log.
+    /// The last record of a store that the start has refused, if the log has that record.
     pub(super) refused_up_to: Mutex<Option<u64>>,
     /// The number of running exports.
     exports: AtomicU64,

@@ -120,7 +120,7 @@ impl LiveStore {
     }
 
     /// `covered` is the end of the newest checkpoint, and `synced` its head. Returns `None` for a sound store that is ahead of its log.
-    /// Sets `own_up_to` to the store's last readable record, unless the store may belong to another log.
+    /// Sets `own_up_to` to the store's last record, if that can be read and the log has it. Any other store may have unique records.
     fn open_checked(
         &self,
         folder: PathBuf,
@@ -133,8 +133,17 @@ impl LiveStore {
             return Err(damaged(format!("it lacks the empty file `format-{}`", self.service.format)));
         }
         let doubt = folders.doubt(&folder)?;
-        *own_up_to = Some(0);
         let mut opened = Opened::new(&self.service, folders.clone(), folder, None)?;
+        let index = covered.last_index;
+        let end = log.state().last_index.max(index);
+        let stamp_at = |index| {
+            let at = log.find(index).and_then(|raft_index| log.numbering_at(raft_index)).unwrap_or(covered);
+            Stamp { index: index.min(at.last_index), term: at.term, time: at.time }
+        };
+        let is_known = |stamp: Stamp| stamp == synced.last || stamp == stamp_at(stamp.index);
+        // This comes before the check, because some databases refuse all work once they have met damage.
+        let unchecked = without_panic(|| Head::read(&*opened.store.view()?)).ok().map(|head| head.last);
+        *own_up_to = unchecked.filter(|last| last.index <= end && is_known(*last)).map(|last| last.index);
         if folders.is_only_copy(&opened.folder) {
             tracing::warn!(target: "lovebird", "using the store {} without a check, because it is marked as the only copy", opened.folder.display());
         } else if doubt != Doubt::None {
@@ -146,13 +155,7 @@ impl LiveStore {
             check_outputs(&*opened.store.view()?)?;
         }
         let head = Head::read(&*opened.store.view()?)?;
-        let (last, index) = (head.last.index, covered.last_index);
-        let stamp_at = |index| {
-            let at = log.find(index).and_then(|raft_index| log.numbering_at(raft_index)).unwrap_or(covered);
-            Stamp { index: index.min(at.last_index), term: at.term, time: at.time }
-        };
-        let is_known = |stamp: Stamp| stamp == synced.last || stamp == stamp_at(stamp.index);
-        *own_up_to = is_known(head.last).then_some(last);
+        let last = head.last.index;
         if last < index || head.version < synced.version {
             return Err(damaged(format!(
                 "it is too old: it ends at record {last}, but had synced record {index}"
@@ -166,7 +169,6 @@ impl LiveStore {
         crate::sometimes!(last > index, "a store is ahead of its checkpoint at a start");
 
         // The log or the checkpoint must know the store's last record.
-        let end = log.state().last_index.max(index);
         if is_known(head.last) && (last <= end || doubt != Doubt::Rescued) {
             return Ok(Some((opened, head)));
         }
@@ -179,7 +181,6 @@ impl LiveStore {
         }
         // With a whole log, other replicas would begin at its first entry, and never get the further effects.
         if doubt != Doubt::Rescued || log.state().purged.is_none() {
-            *own_up_to = Some(last);
             return Ok(None);
         }
         tracing::warn!(target: "lovebird", "the rescued log ends at record {end}. The store keeps the effects of the records up to {last}, but not their replies and events");

@@ -9,10 +9,11 @@ use lovebird::OnDisk;
 use lovebird::operations::Change;
 use lovebird::settings::Config;
 use lovebird::status::Health;
+use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::Disk;
 use lovebird_storage::disk::Call;
 use lovebird_tests::in_memory::{Cluster, operator, steady, until};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::sql::{Service, Sql, run};
 
@@ -256,5 +257,49 @@ async fn a_damaged_store_makes_room_for_its_repair_whether_the_scrub_or_a_start_
         squeeze(&cluster);
         cluster.restart(3).await;
         assert_replaced(&cluster, 3, &old).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn a_start_never_deletes_a_store_with_records_that_its_log_lacks() {
+    for is_damaged in [false, true] {
+        let mut cluster = with_large_stores(3, true).await;
+        cluster.shut_down(3).await;
+        insert(&cluster, 1, 8).await;
+        let last = cluster.node(1).status().applied;
+        until("node 2 has the record", || (cluster.node(2).status().applied >= last).then_some(())).await;
+
+        // Node 3 gets the later store of node 2.
+        cluster.shut_down(2).await;
+        let disk = cluster.disk(3).clone();
+        let from = Path::new(STORES).join(&stores(&cluster, 2)[0]);
+        let folder = Path::new(STORES).join(&stores(&cluster, 3)[0]);
+        disk.remove_dir(&folder).unwrap();
+        disk.create_dir(&folder).unwrap();
+        for name in cluster.disk(2).list(&from).unwrap() {
+            let original = cluster.disk(2).open(&from.join(&name)).unwrap();
+            let mut bytes = vec![0; original.len().unwrap() as usize];
+            original.read_at(0, &mut bytes).unwrap();
+            if is_damaged && name == "state.sqlite" {
+                let middle = bytes.len() / 2;
+                bytes[middle] ^= 1;
+                disk.create(&folder.join("unchecked")).unwrap();
+            }
+            let copy = disk.create(&folder.join(&name)).unwrap();
+            copy.write_at(0, &bytes).unwrap();
+            copy.sync_data().unwrap();
+        }
+        disk.sync_dir(&folder).unwrap();
+        cluster.restart(2).await;
+        squeeze(&cluster);
+
+        let has_deleted = Arc::new(AtomicBool::new(false));
+        let noted = has_deleted.clone();
+        disk.on_call(move |call| _ = noted.fetch_or(is_deletion(call), Ordering::SeqCst));
+        // The start fails, or moves all data aside.
+        let _ = timeout(Duration::from_secs(60), cluster.start_again(3, IfEmpty::Form)).await;
+        assert!(!has_deleted.load(Ordering::SeqCst), "is_damaged: {is_damaged}");
+        cluster.kill_all().await;
     }
 }
