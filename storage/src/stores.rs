@@ -320,7 +320,8 @@ impl StoreFolders for GroupStore {
     }
 
     fn bytes(&self, folder: &Path) -> io::Result<u64> {
-        self.disk.list(folder)?.iter().map(|name| self.disk.open(&folder.join(name))?.len()).sum()
+        let names = self.disk.list(folder)?;
+        names.iter().map(|name| filled_bytes(&*self.disk.open(&folder.join(name))?)).sum()
     }
 
     fn tidy(&self) -> io::Result<()> {
@@ -387,6 +388,16 @@ impl StoreFolders for GroupStore {
     }
 }
 
+/// The length of a file without its holes.
+fn filled_bytes(file: &dyn crate::disk::DiskFile) -> io::Result<u64> {
+    #[cfg(unix)]
+    if let Some(file) = file.of_system() {
+        let metadata = file.metadata()?;
+        return Ok(metadata.len().min(std::os::unix::fs::MetadataExt::blocks(&metadata) * 512));
+    }
+    file.len()
+}
+
 #[cfg(all(test, not(madsim)))]
 mod tests {
     use super::*;
@@ -404,6 +415,15 @@ mod tests {
 
         let published = folders.publish(&streamed, "test").unwrap();
         assert_eq!(folders.current().unwrap(), Some(published));
+    }
+
+    #[test]
+    #[cfg(all(unix, not(madsim)))]
+    fn the_holes_of_a_store_are_no_room_that_its_deletion_frees() {
+        let dir = tempfile::tempdir().unwrap();
+        let folders = GroupStore { disk: Arc::new(crate::RealDisk), dir: dir.path().to_owned() };
+        folders.disk.create(&dir.path().join("state")).unwrap().set_len(64 << 20).unwrap();
+        assert!(folders.bytes(dir.path()).unwrap() < 1 << 20);
     }
 
     #[test]

@@ -70,7 +70,7 @@ pub trait StoreFolders: Send + Sync + 'static {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// The size of the files of a store that is not open. Closing a file would end the locks that an open database holds.
+    /// The room that the files of a closed store take. Closing a file would end the locks that an open database holds.
     #[doc(hidden)]
     fn bytes(&self, _folder: &Path) -> io::Result<u64> {
         Ok(0)

@@ -99,5 +99,5 @@ pub(crate) enum Mend {
 }
 
 /// The advice after damage that the running nodes cannot repair.
-pub(crate) const WAYS_OUT: &str = "Nothing was deleted. Start the nodes that are down, and this one again. If they are damaged or lost, too, stop all \
+pub(crate) const WAYS_OUT: &str = "Start the nodes that are down, and this one again. If they are damaged or lost, too, stop all \
                         nodes, and run `lovebird rescue` with one `--data` for each data directory, including the damaged ones";

@@ -135,7 +135,7 @@ async fn a_lone_node_rebuilds_its_store_from_a_whole_log_and_otherwise_waits_for
     let (place, elsewhere) = (store(&cluster, 1), cluster.data_dir(2));
     fs::rename(&place, &elsewhere).unwrap();
     let refusal = cluster.start_again(1, IfEmpty::Form).await.unwrap_err().to_string();
-    assert!(refusal.contains("the store is missing") && refusal.contains("Nothing was deleted"), "{refusal}");
+    assert!(refusal.contains("the store is missing") && refusal.contains("lovebird rescue"), "{refusal}");
     fs::rename(&elsewhere, &place).unwrap();
     cluster.restart(1).await;
     assert_eq!(sales(&cluster.node(1).client()).await, Vec::from_iter(0..20));
