@@ -217,6 +217,10 @@ pub trait SnapshotStore: Send + Sync + 'static {
     /// Begins to receive the file `id` from another node, or resumes an interrupted transfer. Deletes partly received data of other files.
     fn receive(&self, id: SnapshotId) -> io::Result<Box<dyn SnapshotReceiver>>;
 
+    /// Deletes the partly received data of an interrupted transfer.
+    #[doc(hidden)]
+    fn discard_interrupted(&self) {}
+
     /// Returns the newest finished snapshot.
     fn latest(&self) -> io::Result<Option<Arc<dyn SnapshotFile>>>;
 

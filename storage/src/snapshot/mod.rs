@@ -275,6 +275,12 @@ impl SnapshotStore for SnapshotDirectory {
         Ok(Box::new(FileReceiver::start(self.0.clone(), id)?))
     }
 
+    fn discard_interrupted(&self) {
+        let interrupted = lock(&self.0.transfer).take();
+        // This removes the file, which must not hold up the lock.
+        drop(interrupted);
+    }
+
     fn latest(&self) -> io::Result<Option<Arc<dyn SnapshotFile>>> {
         let _permit = self.0.gate.permit()?;
         lock(&self.0.finished).last().map(|file| self.0.open(file)).transpose()

@@ -59,6 +59,17 @@ fn unfinished_transfer_is_removed_when_there_is_a_newer_snapshot() {
     assert!(left.iter().all(|path| path.extension().is_some_and(|end| end == "snapshot")), "{left:?}");
 }
 
+#[test]
+fn unfinished_transfer_gives_way_to_a_stream() {
+    let sent = take(&*open(&MemoryDisk::new(), Compression::Off), 5, &content(5, MIB)).unwrap();
+    let disk = MemoryDisk::new();
+    let store = open(&disk, Compression::Off);
+    store.receive(sent.id()).unwrap().write(&sent.read_raw(0, 5000).unwrap()).unwrap();
+    assert_eq!(files(&disk).len(), 1);
+    store.discard_interrupted();
+    assert!(files(&disk).is_empty());
+}
+
 /// The store must refuse a received file if it is not a snapshot of this group, or if this build cannot read it. Such a file must not get a
 /// final name.
 #[test]

@@ -47,6 +47,10 @@ impl SnapshotStore for MeteredSnapshots {
         Ok(Box::new(Receiver { file, is_image: self.has_store }))
     }
 
+    fn discard_interrupted(&self) {
+        self.inner.discard_interrupted();
+    }
+
     fn latest(&self) -> io::Result<Option<Arc<dyn SnapshotFile>>> {
         self.inner.latest()
     }

@@ -230,6 +230,8 @@ impl LiveStore {
             goes_on()?;
             runtime::rest(pipe::POLL_INTERVAL);
         }
+        // The part of a file that has not arrived may take the very room that this store needs.
+        snapshots.discard_interrupted();
         let reserved = room.reserve_for(Purpose::Upkeep, expected_bytes);
         self.lacking_bytes.store(if reserved.is_ok() { 0 } else { expected_bytes }, Ordering::SeqCst);
         let mut image = reserved?.meter(content);
