@@ -195,7 +195,8 @@ impl Shortages {
         let Some(disk) = self.room.latest() else { return Shortage::None };
         let written = bytes + WRITE_BYTES_MIN;
         let unmeasured = self.unmeasured.fetch_add(written, Ordering::Relaxed) + written;
-        let spare = disk.free.saturating_sub(3 * disk.floor()).max(disk.floor());
+        let spare =
+            disk.free.saturating_sub(3 * disk.floor() + self.room.earmarked_bytes()).max(disk.floor());
         let before = (unmeasured > spare / SPARE_ROOM_DIVISOR).then(|| self.own());
         if before.is_some() {
             // These entries are not on the disk yet, so they count towards the next measurement.
@@ -229,7 +230,7 @@ impl Shortages {
     /// The shortage after `bytes` more bytes.
     fn after(&self, bytes: u64) -> Shortage {
         let Some(disk) = self.room.latest() else { return Shortage::None };
-        let free = disk.free.saturating_sub(bytes);
+        let free = disk.free.saturating_sub(bytes).saturating_sub(self.room.earmarked_bytes());
         // A store does not shrink when rows are deleted, but it uses their pages again.
         let has_third_floor =
             || free + self.room.reusable_bytes() >= 3 * disk.floor() && disk.inode_floors() >= 3;

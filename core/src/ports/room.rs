@@ -151,6 +151,8 @@ struct Ledger {
     reserved: Mutex<u64>,
     /// The bytes that the open transactions of all stores will take at their commits, and their caches at their syncs.
     owed: AtomicU64,
+    /// The sum of all [`Earmark`]s.
+    earmarked: AtomicU64,
     latest: Mutex<Option<Measurement>>,
     reusable: Mutex<BTreeMap<GroupId, u64>>,
     /// The number of all [`Margin`]s, and their sum.
@@ -163,6 +165,7 @@ impl Room {
             volume,
             reserved: Mutex::default(),
             owed: AtomicU64::new(0),
+            earmarked: AtomicU64::new(0),
             latest: Mutex::default(),
             reusable: Mutex::default(),
             margins: Mutex::default(),
@@ -259,6 +262,19 @@ impl Room {
         Margin { room: self.clone(), bytes: AtomicU64::new(0) }
     }
 
+    /// Keeps entries out of the room for a store of this size, and out of one more floor for what they take when they are applied.
+    pub(crate) fn earmark(&self, store_bytes: u64) -> Earmark {
+        let bytes = store_bytes.saturating_add(self.measure().map_or(0, Measurement::floor));
+        let mut earmark = Earmark { room: self.clone(), bytes, left: 0 };
+        earmark.renew();
+        earmark
+    }
+
+    /// The free bytes that the node's shortage counts as used.
+    pub(crate) fn earmarked_bytes(&self) -> u64 {
+        self.0.earmarked.load(Ordering::SeqCst)
+    }
+
     /// Adds the likely cause to the text of an error, if the disk is full.
     pub(crate) fn explain(&self, error: &io::Error) -> String {
         match self.measure() {
@@ -332,6 +348,37 @@ impl Drop for Margin {
     fn drop(&mut self) {
         self.set(0);
         lock(&self.room.0.margins).0 -= 1;
+    }
+}
+
+/// The room for the replacement of a deleted store. Its replica cannot purge, so entries that took this room would never give it back.
+pub(crate) struct Earmark {
+    room: Room,
+    bytes: u64,
+    /// Its part of [`Ledger::earmarked`].
+    left: u64,
+}
+
+impl Earmark {
+    /// Counts bytes that the new store has taken.
+    pub(crate) fn spend(&mut self, bytes: u64) {
+        let spent = bytes.min(self.left);
+        self.left -= spent;
+        self.room.0.earmarked.fetch_sub(spent, Ordering::SeqCst);
+    }
+
+    /// Takes the whole room again, because an unfinished store was removed.
+    pub(crate) fn renew(&mut self) {
+        // The last measurement may still show those bytes as used.
+        self.room.measure();
+        self.room.0.earmarked.fetch_add(self.bytes - self.left, Ordering::SeqCst);
+        self.left = self.bytes;
+    }
+}
+
+impl Drop for Earmark {
+    fn drop(&mut self) {
+        self.spend(self.left);
     }
 }
 

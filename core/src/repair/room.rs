@@ -98,10 +98,10 @@ async fn delete_if_safe(
         check_others(&old, is_idle(provenance, store), &others).map_err(|objection| objection.to_string())?;
 
     let deleted = if runs {
-        replica.delete_store(old).await
+        replica.delete_store(old, needed_bytes).await
     } else {
         let closed = store.clone();
-        runtime::blocking(move || closed.delete(&old)).await
+        runtime::blocking(move || closed.delete(&old, needed_bytes)).await
     };
     deleted.map(|()| leaders_first).map_err(|error| error.to_string())
 }
@@ -112,10 +112,10 @@ pub(crate) fn is_idle(provenance: &Provenance, store: &LiveStore) -> bool {
 }
 
 /// The room for a new store. It leaves one floor more than an import must, for the checkpoint and the log. `None` while other jobs
-/// hold room, because they may give it back.
+/// hold room, because they may give it back, and while another deleted store awaits its replacement.
 fn spare_bytes(store: &LiveStore) -> Option<u64> {
     let room = &store.setting().room;
-    let disk = room.measure().filter(|_| room.job_bytes() == 0)?;
+    let disk = room.measure().filter(|_| room.job_bytes() == 0 && room.earmarked_bytes() == 0)?;
     Some(disk.free.saturating_sub(2 * disk.floor() + room.reserved_bytes()))
 }
 

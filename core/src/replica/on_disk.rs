@@ -73,9 +73,11 @@ impl Replica {
     }
 
     /// Deletes the store of a replica that [pauses](Replica::pause_for_image). The pause then lasts until it has another store.
-    pub(crate) async fn delete_store(&self, old: OldStore) -> io::Result<()> {
+    pub(crate) async fn delete_store(&self, old: OldStore, needed_bytes: u64) -> io::Result<()> {
         let store = self.store().ok_or_else(in_memory)?.clone();
-        self.run(JobSize::Large, move |_, _| store.delete(&old)).await.map_err(io::Error::other)?
+        self.run(JobSize::Large, move |_, _| store.delete(&old, needed_bytes))
+            .await
+            .map_err(io::Error::other)?
     }
 
     /// Ends [`Replica::pause_for_image`].

@@ -2,8 +2,9 @@
 //!
 //! This adds no state. For a running replica, a deleted store is one that [can no longer write](super::healing): the replica
 //! pauses, passes queries on, takes no snapshot, and so purges nothing. For the next start, it is a missing one.
+//! Only the freed room is [earmarked](crate::ports::room::Earmark), so that the growing logs do not take it.
 
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -69,7 +70,7 @@ impl LiveStore {
 
     /// Fails if another store has taken its place, or is about to. Once the replica runs, only its thread may call this,
     /// and no transaction may be open.
-    pub(crate) fn delete(&self, old: &OldStore) -> io::Result<()> {
+    pub(crate) fn delete(&self, old: &OldStore, needed_bytes: u64) -> io::Result<()> {
         let folders = &self.setting().folders;
         self.change(|| {
             let incoming = lock(&self.incoming);
@@ -89,9 +90,24 @@ impl LiveStore {
 
             crate::sometimes!("a replica is about to delete its store");
             folders.delete(&old.folder)?;
+            let earmark = self.setting().room.earmark(needed_bytes);
+            *lock(&self.earmark) = Some(earmark);
             crate::sometimes!("a replica has deleted its store to make room for another");
             Ok(())
         })
+    }
+}
+
+/// Reads a streamed image. What the new store has taken of the earmarked room must not count twice.
+pub(super) struct Spending<'a, R>(pub(super) R, pub(super) &'a LiveStore);
+
+impl<R: Read> Read for Spending<'_, R> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        let read = self.0.read(bytes)?;
+        if let Some(earmark) = &mut *lock(&self.1.earmark) {
+            earmark.spend(read as u64);
+        }
+        Ok(read)
     }
 }
 

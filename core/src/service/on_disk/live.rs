@@ -24,7 +24,7 @@ use crate::monitoring::load::Load;
 use crate::planted::{self, Bug};
 use crate::ports::disk_calls::Watch;
 use crate::ports::log_store::LogStore;
-use crate::ports::room::{Purpose, Reservation, Room};
+use crate::ports::room::{Earmark, Purpose, Reservation, Room};
 use crate::ports::runtime::{self, Signal, WorkerPool, lock};
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotStore};
 use crate::ports::store_folders::{Doubt, StoreFolders};
@@ -80,6 +80,8 @@ pub(crate) struct LiveStore {
     pub(super) lacking_bytes: AtomicU64,
     /// The last record of a store that the start has refused, if the log has that record.
     pub(super) refused_up_to: Mutex<Option<u64>>,
+    /// Set from the deletion of the store until another one is published.
+    pub(super) earmark: Mutex<Option<Earmark>>,
     /// The number of running exports.
     exports: AtomicU64,
     pub(crate) postponed: Postponed,
@@ -106,6 +108,7 @@ impl LiveStore {
             output_bytes: AtomicU64::new(0),
             lacking_bytes: AtomicU64::new(0),
             refused_up_to: Mutex::default(),
+            earmark: Mutex::default(),
             exports: AtomicU64::new(0),
             postponed: Postponed::default(),
             changed: Notify::new(),
@@ -355,6 +358,7 @@ impl LiveStore {
         )?;
         let head = Head::read(&*opened.store.view()?)?;
         let old = lock(&self.current).replace((Arc::new(opened), head));
+        *lock(&self.earmark) = None;
         self.postponed.end();
         self.resume();
         drop(old);
@@ -392,6 +396,7 @@ impl LiveStore {
     pub(crate) fn close(&self) {
         self.is_closed.store(true, Ordering::SeqCst);
         drop(self.changing.write());
+        *lock(&self.earmark) = None;
         let Some((opened, _)) = lock(&self.current).take() else { return };
         (self.setting().release)();
         (0..CLOSE_CHECKS)

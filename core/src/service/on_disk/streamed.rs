@@ -24,6 +24,7 @@ use bytes::{Buf, Bytes};
 use tokio::sync::{mpsc, oneshot};
 
 use super::blocks::Decoder;
+use super::deletion::Spending;
 use super::live::{LiveStore, Setting, View, without_panic};
 use super::notes::{Checkpoint, Head, damaged};
 use super::opened::Opened;
@@ -234,7 +235,7 @@ impl LiveStore {
         snapshots.discard_interrupted();
         let reserved = room.reserve_for(Purpose::Upkeep, expected_bytes);
         self.lacking_bytes.store(if reserved.is_ok() { 0 } else { expected_bytes }, Ordering::SeqCst);
-        let mut image = reserved?.meter(content);
+        let mut image = reserved?.meter(Spending(content, self));
         let claim = Claim { live: self.clone(), folder: self.change(|| self.begin_incoming())? };
         self.change(|| self.fill_incoming(&claim.folder, &mut image, head, &goes_on))?;
         Ok(Imported { claim, checkpoint, meta, file })
@@ -335,9 +336,12 @@ impl LiveStore {
     fn discard_incoming(&self, is_needless: impl FnOnce(&mut Incoming) -> bool) {
         let discard = || {
             let mut incoming = lock(&self.incoming);
-            incoming
-                .take_if(is_needless)
-                .map_or(Ok(()), |found| self.setting().folders.discard(&found.folder))
+            let Some(found) = incoming.take_if(is_needless) else { return Ok(()) };
+            self.setting().folders.discard(&found.folder)?;
+            if let Some(earmark) = &mut *lock(&self.earmark) {
+                earmark.renew();
+            }
+            Ok(())
         };
         if let Err(error) = self.change(discard) {
             tracing::debug!(%error, "an unfinished store may stay until the next start");
