@@ -194,7 +194,12 @@ impl Lenders {
             Loan { provenance, store: snapshots, purpose: Use::Replace(raft_index), patience: PIECE_TIMEOUT };
         let mut reasons = String::new();
         for Lender { endpoint, route, status } in &self.0 {
-            let mut error = match loan.take_from(&**endpoint, *route, std::future::pending()).await {
+            // After a deletion, the room is known to be short. A lender must not write a whole file for each attempt.
+            let file = match store.is_deleted() {
+                true => Err(std::io::ErrorKind::StorageFull.into()),
+                false => loan.take_from(&**endpoint, *route, std::future::pending()).await,
+            };
+            let mut error = match file {
                 Ok(borrowed) => return Ok(Image::File(borrowed)),
                 Err(error) => error,
             };

@@ -133,6 +133,9 @@ impl Loan<'_> {
             return Err(io::Error::other("it does not stream the store that this replica needs"));
         }
 
+        // A running replica keeps its position. A starting one begins at the image's checkpoint.
+        let reached = store.is_open().then(|| self.provenance.replica.reached());
+
         // Another thread imports the pieces. Where a job must not wait for a task, it begins after the last one.
         let (queue, queued) = pipe::queue();
         let (done, result) = oneshot::channel();
@@ -141,7 +144,7 @@ impl Loan<'_> {
                 true => Err(io::Error::other("nobody waits for the store")),
                 false => Ok(()),
             };
-            let imported = store.import_stream(id.last, queued, &is_wanted);
+            let imported = store.import_stream(id.last, reached, queued, &is_wanted);
             let read = imported
                 .and_then(|mut imported| imported.read_verdicts().map(|verdicts| (imported, verdicts)));
             drop(done.send(read));

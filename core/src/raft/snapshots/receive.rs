@@ -208,7 +208,7 @@ impl SnapshotInstaller {
                 true => Ok(()),
                 false => Err(io::Error::other(SUPERSEDED)),
             };
-            let result = store.import_stream(offer.id.last, queued, &is_wanted);
+            let result = store.import_stream(offer.id.last, None, queued, &is_wanted);
             drop(done.send(result));
         };
         let worker = Worker::try_start("lovebird-snapshot")?;

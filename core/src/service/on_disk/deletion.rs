@@ -41,6 +41,11 @@ impl LiveStore {
         }
     }
 
+    /// Whether this process has deleted the store, and has no other yet.
+    pub(crate) fn is_deleted(&self) -> bool {
+        lock(&self.earmark).is_some()
+    }
+
     /// Whether another replica may count on this store when it deletes its own.
     pub(crate) fn is_intact(&self) -> bool {
         let Ok(opened) = self.opened() else { return false };

@@ -204,9 +204,11 @@ impl LiveStore {
     }
 
     /// Steps 1 and 2, for an image whose checkpoint ends with the entry `last`. An error does not harm the replica.
+    /// A replica that heals passes the record that it has `reached`, because the image must continue there.
     pub(crate) fn import_stream(
         self: &Arc<Self>,
         last: EntryId,
+        reached: Option<u64>,
         chunks: mpsc::Receiver<Bytes>,
         is_wanted: GoesOn<'_>,
     ) -> io::Result<Imported> {
@@ -221,6 +223,9 @@ impl LiveStore {
         let is_continued = (head.outputs_after..=head.last.index).contains(&index);
         if meta.last_entry() != last || meta.numbering.last_index != index || !is_continued {
             return Err(damaged("the image is not the offered one"));
+        }
+        if let Some(reached) = reached.filter(|reached| *reached < head.outputs_after) {
+            return Err(io::Error::other(format!("its store does not continue after record {reached}")));
         }
         checkpoint.write(&mut file)?;
 
