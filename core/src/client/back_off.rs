@@ -1,7 +1,7 @@
 //! A client's side of [shedding load](crate::write). A busy leader puts commands off, so they wait in their clients.
 //!
 //! A *round* lasts until the leader puts a command off, and all messages have their answers. The client learns its *share*: the number of
-//! commands that the leader takes from one message, or in one round if that is less. It keeps its messages below that, and pauses after a
+//! commands that fill an entry, or that the leader takes in a round if those are fewer. No message gets more than that. The client pauses after a
 //! round in which the leader has taken nothing. It also learns how fast its queue moves, and refuses a new call at once if that would
 //! [wait too long](Overload).
 
@@ -99,7 +99,7 @@ impl BackOff {
 
     /// The most commands that a message should have.
     pub(super) fn message_commands(&self) -> usize {
-        self.with(|busy, _| busy.message_commands()).unwrap_or(usize::MAX)
+        self.with(|busy, _| busy.share).unwrap_or(usize::MAX)
     }
 
     pub(super) fn end_round(&self) -> NextRound {
@@ -129,11 +129,6 @@ impl Busy {
         }
     }
 
-    /// The cost of commands varies, and a message that the leader divides ends its round.
-    fn message_commands(&self) -> usize {
-        self.share - self.share / 4
-    }
-
     fn note(&mut self, Answer { sent, answered, is_put_off, .. }: Answer, now: Instant) {
         self.waited += sent.max(self.counted).until(now);
         self.counted = now;
@@ -151,9 +146,10 @@ impl Busy {
             return;
         }
         self.latency = sent.until(now).min(LATENCY_MAX);
-        let was_too_short = answered >= self.message_commands() && self.latency < ENTRY_TIME / 2;
+        let was_too_short = answered >= self.share && self.latency < ENTRY_TIME / 2;
         if is_put_off {
-            self.share = answered;
+            // The leader divides a message at twice the time of an entry.
+            self.share = answered.div_ceil(2);
         } else if was_too_short || self.share_set.until(now) >= PROBE_INTERVAL {
             self.share = (self.share * 2).min(usize::from(u16::MAX));
             self.share_set = now;
@@ -190,7 +186,8 @@ impl Busy {
     }
 
     fn refuses(&mut self, timeout: Duration, held: usize, now: Instant) -> bool {
-        if !self.is_lasting() || held < self.share * HELD_SHARES {
+        // The first answers come late, so they understate the speed.
+        if self.waited < MEMORY / 2 || held < self.share * HELD_SHARES {
             return false;
         }
         let wait = self.waited.mul_f64(held as f64 / self.answered.max(1) as f64);

@@ -39,7 +39,8 @@ pub(crate) enum End {
 }
 
 /// Sends queued proposals until `until` is ready, the stream ends, or the leader refuses a proposal. Calls `on_silence` again
-/// and again while proposals wait for a silent leader.
+/// and again while proposals wait for a silent leader. Combines only as many records as `records_max` says, because the leader cannot
+/// divide those without a session again.
 pub(crate) async fn forward_queued(
     endpoint: &Arc<dyn Endpoint>,
     open: ProposeOpen,
@@ -47,6 +48,7 @@ pub(crate) async fn forward_queued(
     open_timeout: impl Future<Output = ()>,
     until: impl Future<Output = ()>,
     on_silence: impl Fn(),
+    records_max: impl Fn() -> u32,
 ) -> End {
     let mut until = pin!(until);
     let opened = tokio::select! {
@@ -69,7 +71,7 @@ pub(crate) async fn forward_queued(
         last_reply: Instant::now(),
         closes_when_idle: open.group != 0,
     };
-    let end = forwarder.run(until, on_silence).await;
+    let end = forwarder.run(until, on_silence, records_max).await;
     match end {
         End::Broken(ref error) => {
             let reason =
@@ -98,7 +100,12 @@ struct Forwarder {
 }
 
 impl Forwarder {
-    async fn run(&mut self, until: impl Future<Output = ()>, on_silence: impl Fn()) -> End {
+    async fn run(
+        &mut self,
+        until: impl Future<Output = ()>,
+        on_silence: impl Fn(),
+        records_max: impl Fn() -> u32,
+    ) -> End {
         let mut until = pin!(until.fuse());
         let queue = self.queue.clone();
         loop {
@@ -119,7 +126,7 @@ impl Forwarder {
                 },
                 () = queue.wait(), if free => {
                     runtime::yield_now().await;
-                    if let Some(batch) = Batch::take(&queue, None, u32::MAX) {
+                    if let Some(batch) = Batch::take(&queue, None, records_max()) {
                         self.send(batch);
                     }
                 }

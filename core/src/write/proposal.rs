@@ -218,7 +218,7 @@ pub(crate) struct Batch {
     pub(crate) batch: Bytes,
     /// Number of records.
     pub(crate) count: u32,
-    /// The most commands that should enter the log.
+    /// The most commands that should enter the log. A single proposal gets some leeway, because dividing it costs its client a round trip.
     pub(crate) records_max: u32,
     /// The codec of the records.
     pub(crate) codec: u8,
@@ -252,7 +252,14 @@ impl Batch {
             }
             records.freeze()
         };
-        Some(Batch { proposals, batch: records, count, records_max, codec, kind })
+        Some(Batch {
+            proposals,
+            batch: records,
+            count,
+            records_max: records_max.saturating_mul(2),
+            codec,
+            kind,
+        })
     }
 
     /// Returns the longest remaining timeout among the senders of this batch. If the batch had the shortest timeout instead, the leader

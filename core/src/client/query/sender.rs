@@ -91,6 +91,7 @@ impl QuerySender {
                         pipeline: Pipeline::new(&BusyGroups::default()),
                         bytes: 0,
                         next_tick: Instant::now() + TICK,
+                        progress: (0, Instant::now()),
                     };
                     let end = stream.run().await;
                     if !stream.messages.in_flight.is_empty() {
@@ -163,6 +164,8 @@ struct Stream {
     /// Bytes of queries in flight.
     bytes: usize,
     next_tick: Instant,
+    /// The id of the message that has got the latest answer, and the time of that. Later messages may only be waiting for their turn.
+    progress: (u64, Instant),
 }
 
 /// A message with queries that are still in flight.
@@ -273,6 +276,7 @@ impl Stream {
         let mut failed = Vec::new();
         for answers in reply.answers {
             message.is_begun = true;
+            self.progress = (reply.id, message.last_reply);
             message.take(answers, &mut failed);
         }
         if message.left == 0 {
@@ -312,7 +316,10 @@ impl Stream {
         let messages = &mut self.messages.in_flight;
         let silence_max =
             messages.values().map(|message| message.silence_max).fold(SILENCE_MAX, Duration::max);
-        if messages.values().any(|message| message.last_reply.until(now) > silence_max) {
+        let (answered, at) = self.progress;
+        let is_queued = |id: u64| id > answered && at.until(now) <= silence_max;
+        if messages.iter().any(|(id, message)| message.last_reply.until(now) > silence_max && !is_queued(*id))
+        {
             crate::sometimes!("a client retries the queries of a silent node");
             for pending in messages.values_mut().flat_map(|message| &mut message.queries).flatten() {
                 pending.silence_max = pending.silence_max.saturating_mul(2);

@@ -391,7 +391,12 @@ impl Message {
         let begun = Instant::now();
         let mut waited = Waited::default();
         while cursor.part < parts.len() {
-            let room = self.replies.reserve().await.map_err(|_| ClientGone)?;
+            let room = self
+                .server
+                .shedding
+                .wait(self.replies.reserve(), &mut waited)
+                .await
+                .map_err(|_| ClientGone)?;
             let job_parts = parts.clone();
             let Part { deadline, is_cut_short, .. } = parts[cursor.part];
             let turn = self.server.jobs.clone().acquire_owned();

@@ -28,20 +28,26 @@ pub(super) struct Waited {
 }
 
 impl Shedding {
-    /// Waits for the next `turn` of some queries that must be answered within `timeout`. Returns `None` if they are refused instead.
-    pub(super) async fn admit<T>(
-        &self,
-        turn: impl Future<Output = T>,
-        waited: &mut Waited,
-        timeout: Duration,
-    ) -> Option<T> {
+    /// Counts the wait for `turn`.
+    pub(super) async fn wait<T>(&self, turn: impl Future<Output = T>, waited: &mut Waited) -> T {
         let jobs_before = self.jobs.load(Ordering::Relaxed);
         let begun = Instant::now();
         let turn = turn.await;
-        let now = Instant::now();
-        waited.time += begun.until(now);
+        waited.time += begun.until(Instant::now());
         waited.jobs += self.jobs.load(Ordering::Relaxed) - jobs_before;
+        turn
+    }
+
+    /// Waits for the next job of some queries that must be answered within `timeout`. Returns `None` if they are refused instead.
+    pub(super) async fn admit<T>(
+        &self,
+        job: impl Future<Output = T>,
+        waited: &mut Waited,
+        timeout: Duration,
+    ) -> Option<T> {
+        let job = self.wait(job, waited).await;
         if waited.time > WAIT_MIN {
+            let now = Instant::now();
             let mut overload = lock(&self.overload);
             if (overload.lasts(now) || waited.jobs >= JOBS_MIN) && overload.refuses(waited.time, timeout, now)
             {
@@ -50,6 +56,6 @@ impl Shedding {
             }
         }
         self.jobs.fetch_add(1, Ordering::Relaxed);
-        Some(turn)
+        Some(job)
     }
 }

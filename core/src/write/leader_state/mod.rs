@@ -47,7 +47,7 @@ use keys::Keys;
 
 /// Maximum time for which a primary executes requests for one entry, if they are slower than the earlier ones. After this time, the primary
 /// proposes the entry, so that the callers get their replies. It puts the remaining requests off.
-const EXECUTION_MAX: Duration = ENTRY_TIME.saturating_mul(2);
+const EXECUTION_MAX: Duration = ENTRY_TIME.saturating_mul(3);
 
 /// The leader's working state; see the module documentation.
 pub(crate) struct LeaderState {

@@ -180,8 +180,17 @@ impl Proposer {
         let link = self.peers.pace.link(leader.node);
         // Only a replica that is awake doubts its leader.
         let wake = || self.consensus.wake();
-        match forward_queued(&endpoint, open, &self.queue, link.patience.sleep(OPEN_TIMEOUT), changed, wake)
-            .await
+        let records_max = || self.replica.cost().commands_in(ENTRY_TIME);
+        match forward_queued(
+            &endpoint,
+            open,
+            &self.queue,
+            link.patience.sleep(OPEN_TIMEOUT),
+            changed,
+            wake,
+            records_max,
+        )
+        .await
         {
             End::Interrupted => {}
             End::Broken(error) => {

@@ -1,6 +1,6 @@
 //! Sheds load by time. The leader knows what a command costs ([`Cost`]), and keeps three amounts of work short:
 //!
-//! 1. **An entry** holds the commands of [`ENTRY_TIME`]. The leader puts off the rest of a proposal that is longer by itself.
+//! 1. **An entry** holds the commands of [`ENTRY_TIME`]. A single proposal may have twice as many, and the leader puts off its rest.
 //! 2. **The log** gets no further entry while the replica has [`AHEAD_MAX`] of work before it. So the replica is never idle, and neither
 //!    a linearizable query nor the next leader waits long.
 //! 3. **The queue** keeps the proposals of [`QUEUE_TIME`], if they can meet their deadlines. The leader puts off the others at once.
@@ -90,8 +90,11 @@ impl Workload<'_> {
         let entry_commands = self.entry_commands();
         let mut kept = Duration::ZERO;
         let put_off = queue.remove_if(|proposal: &Proposal, ()| {
-            let commands =
-                if proposal.may_be_divided() { proposal.count.min(entry_commands) } else { proposal.count };
+            let commands = if proposal.may_be_divided() {
+                proposal.count.min(entry_commands.saturating_mul(2))
+            } else {
+                proposal.count
+            };
             let work = cost.of(commands.into());
             // The first one always stays, so that the replica has work however slow the commands are.
             let is_late = kept >= QUEUE_TIME || (!kept.is_zero() && begin + kept + work > proposal.deadline);

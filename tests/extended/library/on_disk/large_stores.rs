@@ -180,7 +180,8 @@ async fn strand(cluster: &Cluster<Service>) -> Vec<String> {
 async fn a_replica_without_a_store_keeps_the_room_and_the_copies_that_it_has_counted_on() {
     let cluster = with_large_stores(3, true).await;
     let old = strand(&cluster).await;
-    assert!(troubles(&cluster, 3).await.contains("paused its replication"));
+    let troubles = troubles(&cluster, 3).await;
+    assert!(troubles.contains("paused its replication"), "{troubles}");
     let operator = operator(&cluster, &[1]).with_timeout(Duration::from_secs(20));
     let refusal = operator.change(Change::Remove { node: 2 }, None, |_| {}).await.unwrap_err();
     assert!(refusal.to_string().contains("the nodes [3] wait for a new store"), "{refusal}");
