@@ -198,7 +198,11 @@ impl Connection {
         self.greet_if_suspect().await?;
         // Nor must one with a full disk cost this node one large copy after the other.
         let state_bytes = self.machine.history.get().map_or(0, |history| history.past.state_bytes());
-        if self.peers.shortages.of(self.target.node) == Shortage::Full && state_bytes > SMALL_JOB_BYTES_MAX {
+        let is_full = self.peers.shortages.of(self.target.node) == Shortage::Full;
+        // A stream needs no copy. And the follower may be full only because it keeps its room for this very store.
+        let has_store = self.machine.replica.store().is_some();
+        if is_full && state_bytes > SMALL_JOB_BYTES_MAX && !(has_store && self.takes_streamed_image().await?)
+        {
             runtime::sleep(self.stall).await;
             return Err(RPCError::Network(NetworkError::from_string(
                 "the follower has no room for a snapshot",
@@ -224,7 +228,7 @@ impl Connection {
         let own = from_raft_vote(&vote);
         let reached = (own.term, self.follower.acknowledged(own.term));
         let images = &self.machine.images;
-        let lacks_room = images.take_lack_of_room(self.target);
+        let lacks_room = images.take_lack_of_room(self.target) || is_full;
         let prefers_stream = lacks_room || !images.needs_file(self.target, reached);
         let vote = match self.machine.replica.store() {
             Some(store) if prefers_stream && self.takes_streamed_image().await? => {

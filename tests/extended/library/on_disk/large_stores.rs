@@ -171,7 +171,8 @@ async fn strand(cluster: &Cluster<Service>) -> Vec<String> {
     });
     cluster.heal_all();
     until("the store is deleted", || stores(cluster, 3).is_empty().then_some(())).await;
-    sleep(Duration::from_secs(10)).await;
+    // The leader pauses after a refused stream.
+    sleep(Duration::from_secs(60)).await;
     old
 }
 
@@ -186,6 +187,9 @@ async fn a_replica_without_a_store_keeps_the_room_and_the_copies_that_it_has_cou
     let refusal = operator.change(Change::Remove { node: 2 }, None, |_| {}).await.unwrap_err();
     assert!(refusal.to_string().contains("the nodes [3] wait for a new store"), "{refusal}");
 
+    // This is enough for the store, but not for entries beside it.
+    cluster.disk(3).leave_free(FLOOR * 39 / 4);
+    until("a new store arrives", || (!stores(&cluster, 3).is_empty()).then_some(())).await;
     cluster.disk(3).set_size(Some(200 * FLOOR));
     assert_replaced(&cluster, 3, &old).await;
     operator.change(Change::Remove { node: 2 }, None, |_| {}).await.unwrap();
