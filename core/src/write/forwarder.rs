@@ -240,7 +240,7 @@ mod tests {
             closes_when_idle: false,
         };
         let end = runtime::spawn(async move {
-            forwarder.run(std::future::pending(), || ()).await;
+            forwarder.run(std::future::pending(), || (), || u32::MAX).await;
         });
         LeaderStream { queue, at_leader, answers, end }
     }

@@ -333,4 +333,7 @@ class Names(LogServer):
 
     def stored(self) -> list[int]:
         listed = [it for kind in ("topics", "tables") for it in self.cluster.call(f"/{kind}")[kind]]
+        # A table may be listed although its files do not fit. It must not be a dead end.
+        for table in self.cluster.call("/tables")["tables"]:
+            self.cluster.call(f"/tables/{table['name']}", method="DELETE")
         return [int(it["name"].removeprefix("n")) for it in listed]

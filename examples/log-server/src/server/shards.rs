@@ -38,7 +38,18 @@ pub async fn create(
     count: u32,
     replicas: Option<u32>,
 ) -> Result<(), Failure> {
-    let machine = id.kind.noun().to_owned();
+    create_as(node, id.kind, id, count, replicas).await
+}
+
+/// Like [`create`], but the shards run the service of `kind`.
+pub async fn create_as(
+    node: &Node<Catalog>,
+    kind: Kind,
+    id: &LogId,
+    count: u32,
+    replicas: Option<u32>,
+) -> Result<(), Failure> {
+    let machine = kind.noun().to_owned();
     let creation =
         Arrangement::Create { name: id.groups(), machine, count, replicas, limits: GroupLimits::default() };
     node.operator().with_timeout(CHANGE_TIME).arrange(creation).await.map(drop).map_err(failure_of)

@@ -96,16 +96,13 @@ pub async fn put(named: Named, call: Call) -> Result<(StatusCode, Json<Value>), 
     }
 }
 
-/// Once a request has stored its settings, a passing failure must not say that it had no effect.
+/// Once a request has stored its settings, the server keeps trying to complete them. So no failure may say that it had no effect.
 fn unfinished(failure: Failure) -> Failure {
-    match failure.status() {
-        StatusCode::SERVICE_UNAVAILABLE => {
-            let text =
-                "the settings are stored, but the cluster was too busy to complete the request: repeat it";
-            Failure::new(StatusCode::GATEWAY_TIMEOUT, text)
-        }
-        _ => failure,
+    if failure.status() == StatusCode::GATEWAY_TIMEOUT {
+        return failure;
     }
+    let text = "the settings are stored, but not in force yet: repeat the request, or send a DELETE";
+    Failure::new(StatusCode::GATEWAY_TIMEOUT, text).with("because", json!(failure)["error"].take())
 }
 
 /// Waits until each of the log's shards answers, so that the caller can write at once.
@@ -205,7 +202,11 @@ pub async fn delete(
     }
     // Only shards that exist can be deleted, and a creation may still be under way. If they are deleted already, this fails.
     let node = named.app.node();
-    let _ = shards::create(node, &log.id, log.shards, named.shared.replicas).await;
+    let created = shards::create(node, &log.id, log.shards, named.shared.replicas).await;
+    if created.is_err_and(|failure| failure.status() == StatusCode::CONFLICT) {
+        // A table may lack its shards because their files do not fit. A topic needs none, and can take their name.
+        let _ = shards::create_as(node, Kind::Topic, &log.id, 1, named.shared.replicas).await;
+    }
     shards::delete(node, &log.id).await?;
     Ok(Json(json!({ "deleted": log.id.name, "generation": log.id.generation })))
 }
