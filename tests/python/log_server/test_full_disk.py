@@ -34,7 +34,8 @@ class FullDisk(unittest.TestCase):
         self.assertIn("no room for commands", reply.json()["error"])
 
     def assert_room_comes_back(self):
-        self.cluster.until("half of the disk is free", lambda: shutil.disk_usage(self.disk).free > DISK_MIB << 19)
+        half = DISK_MIB << 19
+        self.cluster.until("half of the disk is free", lambda: shutil.disk_usage(self.disk).free > half)
         self.assertIn(self.cluster.ask("/topics/next", {}, method="PUT").status, (200, 201))
         self.cluster.until("a record is appended", lambda: self.append("/topics/next", 1).status == 200)
 
