@@ -4,11 +4,16 @@ use futures_util::future::BoxFuture;
 
 use super::handler::Handler;
 use crate::format::identity::GroupId;
+use crate::peers::shortage::Shortage;
 use crate::ports::transport::{Refusal, TransportResult};
 
 impl Handler {
     pub(super) async fn is_drained(&self, _: GroupId) -> TransportResult<bool> {
         Ok(self.instance.peers.departure.is_leaving())
+    }
+
+    pub(super) async fn lacks_room(&self, _: GroupId) -> TransportResult<bool> {
+        Ok(self.instance.peers.shortages.own() != Shortage::None)
     }
 
     pub(super) async fn set_drained(&self, _: GroupId, is_drained: bool) -> TransportResult<()> {

@@ -52,6 +52,33 @@ fn the_status_shows_a_full_disk_and_its_advice_lets_commands_through() {
 
 #[test]
 #[ignore = "slow"]
+fn no_node_may_stop_while_the_majority_needs_one_with_a_full_disk() {
+    own_process::with_own_mounts(|| {
+        let mut cluster = Cluster::stopped_shared(3, &[]);
+        let data = cluster.node(2).data.clone();
+        fs::create_dir_all(&data).unwrap();
+        let mounted =
+            Command::new("mount").args(["-t", "tmpfs", "-o", "size=25m", "tmpfs"]).arg(&data).status();
+        assert!(mounted.unwrap().success());
+        cluster.start_all();
+        let check = format!("drain 1 --check --node {}", cluster.node(1).raft);
+        until("node 1 may stop", || (run(&check).code == 0).then_some(()));
+
+        let mut other = fs::File::create(data.join("other")).unwrap();
+        while other.write_all(&[1; 1 << 16]).is_ok() {}
+        until("node 1 must stay", || {
+            let output = run(&check);
+            (output.code == 1 && output.out.contains("node 2 has a full disk")).then_some(())
+        });
+
+        drop(other);
+        cluster.kill_all();
+        assert!(Command::new("umount").arg(&data).status().unwrap().success());
+    });
+}
+
+#[test]
+#[ignore = "slow"]
 fn the_status_names_what_holds_the_log() {
     let mut cluster = Cluster::start_shared(1, &["--history-hours", "1"]);
     let address = cluster.node(1).raft.clone();

@@ -17,6 +17,18 @@ impl Operator {
         .await
     }
 
+    /// Asks each given node whether its disk has no room for commands.
+    #[doc(hidden)]
+    pub async fn lacking_room(&self) -> Vec<(String, Result<bool, TransportError>)> {
+        self.ask_all(|node| async move {
+            match calls::lacks_room(node, 0).await {
+                Err(error) if is_unknown(&error) => Ok(false),
+                answer => answer,
+            }
+        })
+        .await
+    }
+
     /// Drains all given nodes, or ends their drain. No leader hands over to a drained node. A restart ends the drain, too.
     #[doc(hidden)]
     pub async fn set_drained(&self, is_drained: bool) -> Result<(), OperatorError> {

@@ -181,6 +181,9 @@ macro_rules! table_of_calls {
                 /// The same question from an operator.
                 is_drained(first: GroupId) -> Reply<bool>,
                     Status, REPEATABLE, "is drained";
+                /// Whether the node's disk has no room for commands. It then serves reads, but is no help to a majority that writes.
+                lacks_room(first: GroupId) -> Reply<bool>,
+                    Status, REPEATABLE, "lacks room";
                 /// Says whether the node is about to be stopped for maintenance. A late call could undo a newer one.
                 set_drained(first: GroupId, is_drained: bool) -> Reply<()>,
                     HandOver, ONCE, "set drained";

@@ -5,7 +5,7 @@ mod majorities;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, join3};
 use lovebird::clients::TransportError;
 use lovebird::operations::OperatorError;
 use lovebird::status::Health;
@@ -60,6 +60,12 @@ pub(super) async fn run(cluster: &Cluster, drain: &Drain, output: &mut Output) -
         }
         // Another operator may have drained other nodes meanwhile. Each looks again after marking, so at most one gets a yes.
         let second = survey(cluster).await.map_err(unknown)?;
+        // A node that was silent has got no mark, so the next operator would count on it.
+        if let Some(node) = silent.iter().find(|node| second.addresses.contains_key(node)) {
+            return Err(failed(OperatorError::Unavailable(format!(
+                "node {node} has only just begun to answer"
+            ))));
+        }
         require_majorities(cluster, &second, &nodes, output).await?;
         let text = format!("Drained {named}. You may stop {named} now.");
         Answer { text, json: json!({ "done": "drain", "may_stop": true }) }
@@ -115,22 +121,27 @@ async fn survey(cluster: &Cluster) -> Result<Survey, OperatorError> {
     let recorded = leader.members.iter().map(|member| member.address.clone());
     let asked: BTreeSet<String> = recorded.chain(cluster.nodes.iter().cloned()).collect();
     let operator = Operator::over(&cluster.transport, asked);
-    let (reports, drains) = futures_util::future::join(operator.reports(), operator.drained()).await;
+    let (reports, drains, shortages) =
+        join3(operator.reports(), operator.drained(), operator.lacking_room()).await;
 
     let mut addresses = BTreeMap::new();
     let mut unfit = BTreeMap::new();
     let mut denial = None;
-    for ((address, report), (_, is_drained)) in reports.into_iter().zip(drains) {
-        match (report, is_drained) {
-            (Ok(report), Ok(is_drained)) if report.status.cluster.id == leader.cluster.id => {
+    for (((address, report), (_, is_drained)), (_, lacks_room)) in
+        reports.into_iter().zip(drains).zip(shortages)
+    {
+        match (report, is_drained, lacks_room) {
+            (Ok(report), Ok(is_drained), Ok(lacks_room)) if report.status.cluster.id == leader.cluster.id => {
                 addresses.insert(report.status.id, address);
                 if is_drained {
                     unfit.insert(report.status.id, "is drained or stopping");
                 } else if report.health != Health::Ready {
                     unfit.insert(report.status.id, "is not ready");
+                } else if lacks_room {
+                    unfit.insert(report.status.id, "has a full disk");
                 }
             }
-            (Err(error @ TransportError::Denied(_)), _) => denial = Some(error.to_string()),
+            (Err(error @ TransportError::Denied(_)), ..) => denial = Some(error.to_string()),
             _ => {}
         }
     }
