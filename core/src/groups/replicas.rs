@@ -363,18 +363,20 @@ impl Replicas {
         self.report_lacking(directory, &lacking, used_files + missing_files);
     }
 
-    /// Raises an alarm while any replica is closed for a lack of files. All replicas together need `needed_files`.
+    /// Raises an alarm while all replicas together need more files than they may have, which is `needed_files`. `lacking` stay closed.
     fn report_lacking(&self, directory: &Directory, lacking: &[GroupId], needed_files: u64) {
         let telemetry = self.parts.first.replica.telemetry();
-        let Some((first, limit)) = lacking.first().zip(self.parts.config.file_limit) else {
-            return telemetry.end_alarm(FILES_ALARM);
+        let limit = self.parts.config.file_limit.filter(|limit| needed_files > open_files::budget(*limit));
+        let Some(limit) = limit else { return telemetry.end_alarm(FILES_ALARM) };
+        let shortage = open_files::shortage(self.parts.first.identity.id.node, limit, needed_files);
+        let text = match lacking.first() {
+            Some(first) => format!(
+                "shards stay closed on this node ({} in all, from {} on), because {shortage}",
+                lacking.len(),
+                directory.label(*first)
+            ),
+            None => format!("under load, this node may run out of open files, because {shortage}"),
         };
-        let text = format!(
-            "shards stay closed on this node ({} in all, from {} on), because {}",
-            lacking.len(),
-            directory.label(*first),
-            open_files::shortage(self.parts.first.identity.id.node, limit, needed_files)
-        );
         telemetry.raise_alarm(FILES_ALARM, text, Duration::MAX);
     }
 
