@@ -195,7 +195,11 @@ impl<'a> Connection<'a> {
             }
             // A waiting response would keep the memory that the node lacks. So it is made again in its turn.
             drop(response);
-            turn = broker.overdraft.acquire().await.ok();
+            turn = tokio::select! {
+                biased;
+                turn = broker.overdraft.acquire() => turn.ok(),
+                () = until_closed(&mut self.stream, &hurry) => return Err(End::Closed),
+            };
         }
     }
 
