@@ -21,6 +21,9 @@ pub(super) const FREE_BODY_BYTES: usize = EACH_BYTES;
 /// Work up to this size needs no booking.
 const FREE_WORK_BYTES: usize = 2 * EACH_BYTES;
 
+/// Work up to this size has a pool of its own.
+const LITTLE_WORK_BYTES: usize = 512 << 10;
+
 /// A larger body counts as large.
 pub(super) const ORDINARY_BODY_BYTES: usize = 1 << 20;
 
@@ -46,6 +49,8 @@ const POOL_BYTES_MAX: usize = 500 << 20;
 pub(super) struct Budget {
     ordinary: Lane,
     large: Lane,
+    /// For little work, which must not wait behind the batches for an unavailable shard.
+    little_work: Pool,
 }
 
 /// The pools for one size of body.
@@ -77,6 +82,7 @@ impl Budget {
         Budget {
             ordinary: Lane { bodies: Pool::new(eighth, account), work: work() },
             large: Lane { bodies: Pool::new(3 * eighth, account), work: work() },
+            little_work: Pool::new(eighth / 2, account),
         }
     }
 
@@ -90,7 +96,8 @@ impl Budget {
         if bytes <= FREE_WORK_BYTES {
             return None;
         }
-        Some(self.lane(body.len()).work.book(bytes).await)
+        let pool = if bytes <= LITTLE_WORK_BYTES { &self.little_work } else { &self.lane(body.len()).work };
+        Some(pool.book(bytes).await)
     }
 
     /// Waits until there is room for the work of an import whose body is not in memory.

@@ -89,6 +89,17 @@ async fn an_upload_is_not_read_before_its_turn_and_smaller_requests_pass_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_command_passes_the_batches_that_wait_for_each_other() {
+    let bodies = server();
+    let batch = Bytes::from("1\n".repeat(10_000));
+    let _working = join_all((0..5).map(|_| read(whole(&bodies, &batch)))).await;
+    let mut waiting = read(whole(&bodies, &batch)).boxed();
+    assert!(timeout(HOUR, &mut waiting).await.is_err());
+    let command = Bytes::from("1,".repeat(300));
+    assert!(timeout(PACE_TIME, read(whole(&bodies, &command))).await.unwrap().is_ok());
+}
+
+#[tokio::test(start_paused = true)]
 async fn bookings_show_in_the_memory_of_the_node_and_leave_subscribers_theirs() {
     let node = shared::Budget::new(8 * MIB);
     let bodies = Arc::new(Bodies::new(64 * MIB, Limits::default().held_bytes, &node.account_apart()));
