@@ -63,6 +63,10 @@ impl GroupStores for GroupFiles {
         self.log.compact();
     }
 
+    fn open_files(&self) -> u64 {
+        crate::disk::descriptors::count_open()
+    }
+
     fn release(&self, is_deleted: &dyn Fn(GroupId) -> bool) -> io::Result<()> {
         self.log.compact();
         aside::erase_groups(&*self.disk, self.snapshots_dir.parent().unwrap_or(Path::new("")), is_deleted)

@@ -6,6 +6,8 @@
 //! 1. **A name is refused** if its stores would not fit on a node that should hold them.
 //! 2. **A replica opens only if its store fits while idle** (`replicas`). That covers all that the first check cannot know: a limit that was lowered,
 //!    a node that was down or is of release 0.2.4, a move, and names that two nodes create at the same moment.
+//!
+//! Connections have limits of their own, which may add up to more than the reserve. So a replica also waits until its files are really free.
 
 use tokio::sync::MutexGuard;
 
@@ -23,6 +25,12 @@ use crate::ports::transport::refusal::Refusal;
 const RESERVE_DIVISOR: u64 = 5;
 const RESERVE_MIN: u64 = 100;
 
+/// A store opens only while this many files are free beside its own, because others may be opening at the same time.
+const SPARE_FILES: u64 = 32;
+
+/// From this limit on, the reserve has room for all connections, and counting the open files for each store would be slow.
+const AMPLE_LIMIT: u64 = 1 << 14;
+
 /// The alarm for a name of the program outlasts the pause before the steward's next attempt.
 const ALARM_ELECTIONS: u32 = 10;
 
@@ -34,6 +42,11 @@ pub(super) fn budget(limit: u64) -> u64 {
 /// The same for stores that exist already. An idle store needs at most half of its files, and a closed one would serve nobody.
 pub(super) fn budget_for_existing(limit: u64) -> u64 {
     budget(limit).saturating_mul(2)
+}
+
+/// The most files that may be open before a store with these files opens. `None` if nobody needs to count them.
+pub(super) fn open_max(limit: u64, store_files: u64) -> Option<u64> {
+    (store_files > 0 && limit < AMPLE_LIMIT).then(|| limit.saturating_sub(store_files + SPARE_FILES))
 }
 
 /// A limit whose [`budget`] has room for so many files.

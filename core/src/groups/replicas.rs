@@ -41,6 +41,9 @@ const GROUPS_AT_ONCE: usize = 32;
 /// A node that shuts down waits this long for the state machines of its further groups.
 const END_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// A replica that waits for free files looks at this interval.
+const FILES_PAUSE: Duration = Duration::from_millis(500);
+
 /// The subject of the alarm for the replicas whose files do not fit, and what their callers are told.
 const FILES_ALARM: &str = "open files";
 const LACKS_FILES: &str =
@@ -434,6 +437,21 @@ impl Replicas {
         }
     }
 
+    /// Connections may have taken the files that the budget has set aside. A store that fails to open would stop the node.
+    async fn until_files_are_free(&self, files: u64) {
+        let Some(open_max) =
+            self.parts.config.file_limit.and_then(|limit| open_files::open_max(limit, files))
+        else {
+            return;
+        };
+        while self.parts.stores.open_files() > open_max {
+            let text = "a shard waits to open, because connections take this node's open files: close some, or raise the limit \
+                        (`ulimit -n`, or `LimitNOFILE` for systemd)";
+            self.parts.first.replica.telemetry().raise_alarm("free files", text.to_owned(), FILES_PAUSE * 10);
+            runtime::sleep(FILES_PAUSE).await;
+        }
+    }
+
     async fn make_and_open(&self, new: NewReplica, directory: &Directory) -> Result<Arc<Hosted>, StartError> {
         let (text, name) = directory.name_of(new.group).expect("only groups with a name are opened");
         let definition =
@@ -446,6 +464,7 @@ impl Replicas {
                 ))
             })
             .map_err(StartError::Stopped)?;
+        self.until_files_are_free(definition.open_files).await;
         let group = Group { name: text.clone(), number: new.group - name.first, count: name.count };
         let (make_for_replay, replayed) = (definition.make_for_replay.clone(), group.clone());
         let for_replays: MakeService = Arc::new(move || make_for_replay(&replayed));

@@ -87,6 +87,11 @@ impl OpenStores {
         self.stores.compact();
     }
 
+    /// See [`GroupStores::open_files`].
+    pub(super) fn open_files(&self) -> u64 {
+        self.stores.open_files()
+    }
+
     /// Closes all stores for good. May wait for the disk.
     pub(crate) fn close_all(&self) {
         lock(&self.open).take().unwrap_or_default().values().for_each(close);

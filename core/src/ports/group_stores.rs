@@ -43,6 +43,12 @@ pub trait GroupStores: Send + Sync + 'static {
     #[doc(hidden)]
     fn compact(&self) {}
 
+    /// The number of files and sockets that the process has open. 0 if the system does not tell.
+    #[doc(hidden)]
+    fn open_files(&self) -> u64 {
+        0
+    }
+
     /// Frees the space that erased groups still take, because their name is deleted. The node calls this after a deletion, and again after
     /// each later start. The work may continue in the background.
     ///

@@ -56,6 +56,15 @@ pub(super) fn with_reserve<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T>
     }
 }
 
+/// The number of open descriptors. `u64::MAX` if none is left to count them, and 0 if the system does not list them.
+pub(crate) fn count_open() -> u64 {
+    match std::fs::read_dir("/dev/fd") {
+        Ok(open) => open.count() as u64,
+        Err(error) if cfg!(unix) && matches!(error.raw_os_error(), Some(ENFILE | EMFILE)) => u64::MAX,
+        Err(_) => 0,
+    }
+}
+
 fn refill() {
     let mut reserved = lock(&RESERVE);
     while reserved.len() < RESERVE_SIZE

@@ -10,7 +10,7 @@
 mod memory;
 mod real;
 mod read_only;
-mod descriptors;
+pub(crate) mod descriptors;
 #[cfg(unix)]
 mod freeing;
 #[doc(hidden)]

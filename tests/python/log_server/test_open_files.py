@@ -1,7 +1,9 @@
 """Tables under a low limit on open files. A table has four shards here, and so needs 100 files."""
 
+import socket
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
 from harness.processes import run
 
@@ -62,6 +64,23 @@ class OpenFiles(unittest.TestCase):
         create = cluster.tool_command("groups", "create", "second", "--machine=table", "--count=4", nodes=[1])
         self.assertIn("node 3 needs 200 open files", run(*create, fails=True))
         self.assert_tables(cluster, ["first"])
+
+    def test_a_table_waits_for_the_files_that_connections_have_taken(self):
+        cluster = self.enterContext(LogServers(size=1))
+        limit_to(cluster, 256, 256)
+        cluster.start().ready()
+        descriptors = cluster.processes[1].proc("fd")
+        host, port = cluster.http[1].rsplit(":", 1)
+
+        with ThreadPoolExecutor(1) as thread, ExitStack() as connections:
+            while len(list(descriptors.iterdir())) < 240:
+                connection = connections.enter_context(socket.create_connection((host, int(port))))
+                connection.sendall(b"GET /topics HTTP/1.1\r\nHost: localhost\r\n\r\n")
+                self.assertTrue(connection.recv(4096))
+            put = thread.submit(put_table, cluster, "late")
+            cluster.until("the node says why", lambda: "a shard waits to open" in cluster.log(1).read_text())
+        self.assertIn(put.result().status, (200, 201))
+        cluster.append("/tables/late", lines([("k", 1)]))
 
     def test_nodes_start_with_more_tables_than_fit(self):
         cluster = self.enterContext(LogServers()).start().ready()
