@@ -52,6 +52,14 @@ class FullDisk(unittest.TestCase):
             self.assertEqual(self.cluster.send(1, path).status, 404)
             self.assert_room_comes_back()
 
+    def test_the_room_comes_back_although_an_older_topic_fills_the_first_file(self):
+        self.cluster.ask("/topics/keep", {}, method="PUT")
+        for _ in range(12):
+            self.assertEqual(self.append("/topics/keep", 50).status, 200)
+        self.fill("/topics/big")
+        self.assertEqual(self.cluster.send(1, "/topics/big", method="DELETE").status, 200)
+        self.assert_room_comes_back()
+
     def test_a_request_shortens_a_retention(self):
         self.fill("/topics/big")
         reply = self.cluster.send(1, "/topics/big", '{"retention": {"bytes": 1000000}}', method="PUT")

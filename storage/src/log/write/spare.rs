@@ -40,6 +40,10 @@ const SPARES_MAX: usize = 2;
 /// A new segment takes at most this part of the free space, unless its first frame needs more.
 const FREE_SPACE_DIVISOR: u64 = 8;
 
+/// A segment takes at most this part of the whole disk. So the reserve of a full disk can hold a copy of its live entries, and a
+/// deletion can free it.
+const DISK_DIVISOR: u64 = 50;
+
 const SUFFIX: &str = ".spare";
 
 /// A prepared file that the log can use as its next segment.
@@ -84,7 +88,10 @@ pub(crate) struct Stock {
 
 impl SparePool {
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, options: &Options) -> SparePool {
-        let Options { segment_bytes: bytes, prepare, drive, .. } = *options;
+        let Options { segment_bytes, prepare, drive, .. } = *options;
+        let of_disk =
+            disk.size_bytes(&dir).map(|size| (size / DISK_DIVISOR).next_multiple_of(SECTOR_BYTES as u64));
+        let bytes = segment_bytes.min(of_disk.unwrap_or(u64::MAX));
         let (ready, count, cancelled, names) = Default::default();
         let stock = Arc::new(Stock { disk, dir, bytes, prepare, ready, count, cancelled, names });
         SparePool { stock, drive, task: None, lacks_room: false }
