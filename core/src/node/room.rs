@@ -34,7 +34,7 @@ const HAND_OVERS_AT_ONCE: usize = 32;
 
 const COPIES_ALARM: &str = "room for copies";
 const NO_ROOM_FOR_COPIES: &str = "the disk has no room for two copies of its largest store, so a backup or `lovebird repair` may fail, \
-     and a store that is outdated or damaged may have to be deleted before it is replaced: enlarge the disk to three times that store";
+     and a store that is outdated or damaged may have to be deleted before it is replaced: enlarge the disk by three times that store's file";
 
 impl<S> Node<S> {
     /// The ledger of this node's disk. Use it for large files of your own, such as uploads, so that they never
@@ -185,8 +185,11 @@ fn set_gauges(first: &Instance, shortage: Shortage) {
 fn show_room_for_copies(first: &Instance, all: &[Arc<Servers>]) {
     // A copy that is being made takes the very room that is kept for it.
     let Some(disk) = first.room.latest().filter(|_| first.room.job_bytes() == 0) else { return };
-    let sizes =
-        all.iter().map(|servers| servers.instance.replica.telemetry().store_bytes.load(Ordering::Relaxed));
+    // A copy also has the pages that deleted rows have left.
+    let sizes = all.iter().map(|servers| {
+        let Instance { replica, group, .. } = &*servers.instance;
+        replica.telemetry().store_bytes.load(Ordering::Relaxed) + first.room.reusable_bytes_of(*group)
+    });
     let needed = 2 * sizes.max().unwrap_or(0);
     let spare = disk.bytes_for_copies();
     let telemetry = first.replica.telemetry();

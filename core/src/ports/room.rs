@@ -294,6 +294,10 @@ impl Room {
         };
     }
 
+    pub(crate) fn reusable_bytes_of(&self, group: GroupId) -> u64 {
+        lock(&self.0.reusable).get(&group).copied().unwrap_or(0)
+    }
+
     pub(crate) fn reusable_bytes(&self) -> u64 {
         lock(&self.0.reusable).values().sum()
     }
