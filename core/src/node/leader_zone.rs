@@ -25,9 +25,11 @@ const ALARM_ELECTIONS: u32 = 1000;
 impl Handler {
     pub(super) async fn zone_wish(&self, _: Route) -> TransportResult<Option<ZoneWish>> {
         let first = &self.instance;
-        // The failure of another node causes these troubles.
-        let is_foreign = |trouble: Trouble| {
-            matches!(trouble, Trouble::LostPeer(_) | Trouble::NoLeader | Trouble::LeaderlessGroups)
+        // The failure of another node causes these troubles, or the distance to the others.
+        let is_foreign = |trouble: Trouble| match trouble {
+            Trouble::LostPeer(_) | Trouble::NoLeader | Trouble::LeaderlessGroups => true,
+            Trouble::SlowWorld => !*runtime::lock(&first.peers.pace.is_own_slowest),
+            _ => false,
         };
         // A leader needs no room for copies, and equal disks lack it on all nodes at once.
         let is_harmless = |trouble: Trouble| is_foreign(trouble) || trouble == Trouble::NoRoomForCopies;

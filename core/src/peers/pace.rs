@@ -16,6 +16,8 @@ pub(crate) struct Pace {
     pub(crate) links: Mutex<SmallMap<NodeId, Arc<LinkPace>>>,
     /// A sentence about the slowest part, if it deserves a warning.
     pub(crate) warning: Mutex<Option<String>>,
+    /// Whether that part is this node's own disk or processor.
+    pub(crate) is_own_slowest: Mutex<bool>,
     /// How long the disks of a majority of the voters take for a write.
     pub(crate) majority_disk_delay: Mutex<Duration>,
     /// For each node whose last probe failed with `TransportError::Denied`, as with a refused certificate: the text of that error.

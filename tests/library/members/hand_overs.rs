@@ -59,6 +59,18 @@ async fn a_far_node_gets_the_lead_under_load_by_preference() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_preferred_node_gets_the_lead_although_its_distance_is_a_trouble() {
+    let mut cluster = Cluster::new(3, Sum::for_node).with_config(Config::default());
+    let one_way = Duration::from_millis(150);
+    cluster.network = faulty_network(move |message| far_third(message).map(|_| Fault::Delay(one_way)));
+    let mut cluster = cluster.with_zones(|node| format!("z{node}")).with_leader_zone("z3").started().await;
+    cluster.kill(3).await;
+    cluster.leader().await;
+    cluster.restart(3).await;
+    write_until_third_leads(&cluster, Duration::from_secs(40)).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_idle_leader_hears_a_far_node_and_hands_over_to_it() {
     let short_heartbeats = Config { heartbeat: Duration::from_millis(20), ..Config::default() };
     for (config, round_trip_ms) in [(Config::default(), 200), (short_heartbeats, 40)] {

@@ -194,6 +194,7 @@ impl Pacer {
         let of_node = factor(delay, usual);
         crate::sometimes!(of_node > 1, "a node stretches its timeouts");
         pace.patience.set_factor(of_node);
+        *lock(&pace.is_own_slowest) = matches!(cause, Cause::Disk | Cause::Processor);
         *lock(&pace.warning) =
             (of_node > 1 && delay >= WARNING_MIN).then(|| cause.describe(delay, of_node)).flatten();
         lock(&pace.links).retain(|node, link| {
