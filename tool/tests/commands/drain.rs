@@ -64,6 +64,11 @@ fn a_zone_is_drained_and_no_second_one_may_stop_until_it_is_back() {
         json_lines(&output.out).pop().filter(|answer| answer["obstacles"] == expected)
     });
 
+    eventually(&drain("1 --check"));
+    for arguments in ["1", "1 --undo"] {
+        until_refused(&drain(arguments), "there is no answer from node 1");
+    }
+
     cluster.node(1).start();
     eventually(&drain("3 --check"));
 }

@@ -60,16 +60,19 @@ pub(super) async fn run(cluster: &Cluster, drain: &Drain, output: &mut Output) -
         }
         // Another operator may have drained other nodes meanwhile. Each looks again after marking, so at most one gets a yes.
         let second = survey(cluster).await.map_err(unknown)?;
-        // A node that was silent has got no mark, so the next operator would count on it.
-        if let Some(node) = silent.iter().find(|node| second.addresses.contains_key(node)) {
-            return Err(failed(OperatorError::Unavailable(format!(
-                "node {node} has only just begun to answer"
-            ))));
-        }
         require_majorities(cluster, &second, &nodes, output).await?;
         let text = format!("Drained {named}. You may stop {named} now.");
         Answer { text, json: json!({ "done": "drain", "may_stop": true }) }
     };
+    if !silent.is_empty() && !drain.check {
+        // Such a node may only be paused. It would then return with its old mark, and mislead the next operator.
+        let task = format!("{} {named}", if drain.undo { "end the drain of" } else { "drain" });
+        let reason = format!(
+            "there is no answer from {}. Repeat the command when there is, or use `drain --check` for a node that is down",
+            render::nodes(silent)
+        );
+        return Err(cluster.failure(task, OperatorError::Refused(reason), "status"));
+    }
     if !silent.is_empty() {
         answer.text += &format!("\nNo answer from {}.", render::nodes(silent.iter().copied()));
     }
