@@ -64,7 +64,9 @@ pub(super) fn guarded(
         async move {
             let places = &visitor.places;
             let crowd = if is_query { &places.queries } else { &places.commands };
-            let write = (intent == Intent::Write).then(|| crowd.admit(places.are_awaited())).transpose();
+            let write = (intent == Intent::Write)
+                .then(|| crowd.admit(request.uri().path(), places.are_awaited()))
+                .transpose();
             let mut response = match checked.and(write) {
                 Ok(_write) => {
                     turns
