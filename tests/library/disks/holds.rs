@@ -190,6 +190,9 @@ async fn a_promise_that_fills_the_disk_is_not_blamed_on_keep_records() {
     let keep = Some(lovebird::settings::Keep { time: Duration::MAX, bytes: u64::MAX, records: u64::MAX });
     let options = Config { keep, snapshot_records: 100_000, keep_records: 10_000, ..steady() };
     let cluster = small_node().with_config(options.clone()).started().await;
+    write(&cluster, DISK_BYTES).await.unwrap_err();
+    // The node looks for the holders once a second.
+    sleep(Duration::from_secs(2)).await;
     let refusal = write(&cluster, DISK_BYTES).await.unwrap_err().to_string();
     assert!(refusal.contains("the history") && !refusal.contains("keep_records"), "{refusal}");
 }
