@@ -30,8 +30,10 @@ use crate::peers::preference::Preference;
 use crate::peers::shortage::Shortage;
 use crate::ports::log_store::LogStore;
 use crate::ports::runtime::{self, Instant, lock};
-use crate::ports::transport::refusal::Refusal;
-use crate::ports::transport::{Confirm, HandOverReply, HandOverRequest, Role, Standing, calls};
+use crate::ports::transport::refusal::{Code, Refusal};
+use crate::ports::transport::{
+    Confirm, HandOverReply, HandOverRequest, Role, Standing, TransportError, calls,
+};
 use crate::raft::{Consensus, STOPPED};
 
 /// Interval for checking how much of the log the successor holds.
@@ -248,7 +250,15 @@ impl HandOver {
     /// Like [`HandOver::run`], but with shorter timeouts. Used when a node shuts down. They grow less than others, because
     /// the process will soon be killed.
     pub(crate) async fn run_briefly(&self) -> Result<RaftId, Refusal> {
-        self.run_within(Initiator::Node, None, self.election().min(self.election * 8)).await
+        let attempt = || self.run_within(Initiator::Node, None, self.election().min(self.election * 8));
+        let term = self.consensus.leadership().term;
+        match attempt().await {
+            // The successor has stopped just after its last answer, and this node has won the election.
+            Err(_) if matches!(self.consensus.leadership(), now if now.role == Role::Leader && now.term > term) => {
+                Box::pin(attempt()).await
+            }
+            outcome => outcome,
+        }
     }
 
     async fn run_within(
@@ -425,7 +435,12 @@ impl HandOver {
             self.peers.in_time(id, self.election, calls::is_leaving(&*node, self.peers.route(id)));
         let (status, is_leaving) = Box::pin(join(status, is_leaving)).await;
         let (applied, round_trip) = status?;
-        let stays = !matches!(is_leaving, Ok(Ok(true)));
+        let stays = match is_leaving.ok()? {
+            Ok(is_leaving) => !is_leaving,
+            // Release 0.2.4 cannot tell.
+            Err(TransportError::Refused(Refusal { code: Code::UnknownCall, .. })) => true,
+            Err(_) => return None,
+        };
         Some(Candidate { id, stays, has_room: self.has_room(id), applied, round_trip })
     }
 
