@@ -18,7 +18,7 @@ use lovebird_core::ports::snapshot_store::SnapshotId;
 use lovebird_core::ports::transport::{Route, SnapshotOffer, SnapshotReply};
 use lovebird_storage::Disk;
 use lovebird_storage::disk::Call;
-use lovebird_tests::in_memory::{ALL, Cluster, restart_all, until};
+use lovebird_tests::in_memory::{ALL, Cluster, Gate, restart_all, steady, until};
 use lovebird_tests::network::{Fault, faulty_network};
 use tokio::time::sleep;
 
@@ -141,6 +141,53 @@ async fn a_follower_does_not_take_an_image_that_it_has_applied() {
     assert!(matches!(replies.next().await, Some(Ok(SnapshotReply::Done(own))) if own == vote));
     sell(&cluster.client(), 25..30).await;
     cluster.assert_equal_states().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_newer_image_removes_the_store_of_one_that_consensus_has_declined() {
+    let is_blocked = Arc::new(AtomicBool::new(false));
+    let blocks = is_blocked.clone();
+    let config = Config { snapshot_records: 20, keep_records: 2, ..steady() };
+    let mut cluster = tills(3, &Till::default()).with_config(config);
+    cluster.network = faulty_network(move |message| {
+        (message.kind.starts_with("snapshot") && blocks.load(Ordering::SeqCst)).then_some(Fault::Reset)
+    });
+    let mut cluster = cluster.started().await;
+    cluster.make_leader(1).await;
+    cluster.kill(3).await;
+    let client = cluster.client_at("client", &[1, 2]);
+    sell(&client, 0..25).await;
+    until_purged(&cluster, 5).await;
+
+    // The leader changes while node 3 publishes the checkpoint of its stream.
+    let gate = Gate::default();
+    let closed = gate.close();
+    let disk = cluster.disk(3).clone();
+    let in_disk = gate.clone();
+    disk.on_call(move |call| {
+        if matches!(call, Call::Rename(from, _) if from.parent() == Some(Path::new("snapshots/group-0"))) {
+            in_disk.pass();
+        }
+    });
+    cluster.restart(3).await;
+    gate.until_blocking().await;
+    is_blocked.store(true, Ordering::SeqCst);
+    let successor = 3 - cluster.leader_among(&[1, 2]).await;
+    cluster.make_leader(successor).await;
+    let term = cluster.node(successor).status().term;
+    until("node 3 knows the new term", || (cluster.node(3).status().term >= term).then_some(())).await;
+    drop(closed);
+
+    sell(&client, 25..75).await;
+    let is_newer = |id: &u64| cluster.node(*id).status().snapshot > 50;
+    until("the others have newer snapshots", || [1, 2].iter().all(is_newer).then_some(())).await;
+    let stores = || disk.list(Path::new("stores/group-0")).unwrap();
+    assert_eq!((cluster.node(3).status().applied, stores().len()), (0, 2), "{:?}", stores());
+
+    is_blocked.store(false, Ordering::SeqCst);
+    cluster.assert_equal_states().await;
+    assert_eq!(stores().len(), 1, "{:?}", stores());
 }
 
 #[tokio::test(start_paused = true)]
