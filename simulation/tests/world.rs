@@ -166,6 +166,14 @@ fn the_capacity_is_served_in_a_storm_also_with_a_far_or_congested_member() {
     assert_prints(&["overload", "--seeds", "3", "--from", "18"], 0, &parts);
 }
 
+/// In the first run, a primary takes all that its client sends, so no round ends. In the second, callers without a session fill long messages.
+#[test]
+fn the_capacity_is_served_although_the_leaders_queue_stays_short() {
+    for seed in ["940086", "940174"] {
+        assert_prints(&["overload", "--seeds", "1", "--from", seed], 0, &["1 overload drill"]);
+    }
+}
+
 #[cfg(feature = "planted")]
 #[test]
 fn a_leader_that_admits_everything_is_found() {

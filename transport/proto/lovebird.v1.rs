@@ -521,6 +521,9 @@ pub struct ProposeRequest {
     /// More about the keys of some records, in Lovebird's own format.
     #[prost(bytes = "bytes", tag = "7")]
     pub notes: ::prost::bytes::Bytes,
+    /// Whether the leader may commit only the first records that have no session. Otherwise they may be one batch.
+    #[prost(bool, tag = "8")]
+    pub is_divisible: bool,
 }
 /// Outcome of a ProposeRequest. It holds for all records, unless `parts` lists several outcomes.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -147,7 +147,15 @@ mod tests {
 
     fn request(id: u64, bytes: usize) -> ProposeRequest {
         let batch = vec![0; bytes].into();
-        ProposeRequest { id, kind: ProposalKind::Commands, timeout_ms: 1, codec: 1, count: 1, batch }
+        ProposeRequest {
+            id,
+            is_divisible: false,
+            kind: ProposalKind::Commands,
+            timeout_ms: 1,
+            codec: 1,
+            count: 1,
+            batch,
+        }
     }
 
     fn open(group: GroupId) -> proto::ProposeMessage {

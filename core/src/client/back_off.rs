@@ -63,16 +63,6 @@ pub(super) struct Answer {
     pub(super) is_put_off: bool,
 }
 
-/// How the commands that were put off go again.
-#[derive(Default)]
-pub(super) struct NextRound {
-    pub(super) pause: Duration,
-    /// The time that an answer will take.
-    pub(super) latency: Duration,
-    /// Whether the leader has been busy for more than a moment.
-    pub(super) is_lasting: bool,
-}
-
 impl BackOff {
     #[inline]
     fn with<R>(&self, work: impl FnOnce(&mut Busy, Instant) -> R) -> Option<R> {
@@ -102,8 +92,14 @@ impl BackOff {
         self.with(|busy, _| busy.share).unwrap_or(usize::MAX)
     }
 
-    pub(super) fn end_round(&self) -> NextRound {
+    /// Returns the pause before the commands that were put off go again.
+    pub(super) fn end_round(&self) -> Duration {
         self.with(Busy::end_round).unwrap_or_default()
+    }
+
+    /// The time that an answer will take, if the leader has been busy for more than a moment and still is.
+    pub(super) fn lasting_latency(&self) -> Option<Duration> {
+        self.with(|busy, _| (busy.is_lasting() && !busy.is_quick()).then_some(busy.latency)).flatten()
     }
 
     /// Whether the client refuses a new call with this timeout. `held` counts the commands that have no outcome yet.
@@ -121,7 +117,7 @@ impl Busy {
             share_set: first.sent,
             answered_in_round: 0,
             pause: PAUSE_MIN,
-            latency: Duration::ZERO,
+            latency: ENTRY_TIME,
             waited: Duration::ZERO,
             answered: 0,
             counted: first.sent,
@@ -146,7 +142,7 @@ impl Busy {
             return;
         }
         self.latency = sent.until(now).min(LATENCY_MAX);
-        let was_too_short = answered >= self.share && self.latency < ENTRY_TIME / 2;
+        let was_too_short = answered >= self.share && self.is_quick();
         if is_put_off {
             // The leader divides a message at twice the time of an entry.
             self.share = answered.div_ceil(2);
@@ -156,7 +152,7 @@ impl Busy {
         }
     }
 
-    fn end_round(&mut self, now: Instant) -> NextRound {
+    fn end_round(&mut self, now: Instant) -> Duration {
         let mut pause = Duration::ZERO;
         match std::mem::take(&mut self.answered_in_round) {
             0 => {
@@ -170,14 +166,19 @@ impl Busy {
                 self.pause = PAUSE_MIN;
             }
         }
-        // The leader never divides a message without a session, so only the time shows that one is too long.
+        // The leader never divides a message that has a batch without a session, so only the time shows that one is too long.
         if self.is_lasting() {
             let in_two_entries = (ENTRY_TIME * 2).div_duration_f64(self.waited) * self.answered as f64;
             self.share = self.share.min(in_two_entries as usize).max(1);
         }
         self.waited += pause;
         self.counted = now + pause;
-        NextRound { pause, latency: self.latency, is_lasting: self.is_lasting() }
+        pause
+    }
+
+    /// Whether the last answer has taken far less time than a full entry does.
+    fn is_quick(&self) -> bool {
+        self.latency < ENTRY_TIME / 2
     }
 
     /// The first rounds may only show a pause of the leader's process.

@@ -39,8 +39,8 @@ pub(crate) enum End {
 }
 
 /// Sends queued proposals until `until` is ready, the stream ends, or the leader refuses a proposal. Calls `on_silence` again
-/// and again while proposals wait for a silent leader. Combines only as many records as `records_max` says, because the leader cannot
-/// divide those without a session again.
+/// and again while proposals wait for a silent leader. Combines only as many records as `records_max` says, because the leader
+/// cannot divide them again if a batch without a session is among them.
 pub(crate) async fn forward_queued(
     endpoint: &Arc<dyn Endpoint>,
     open: ProposeOpen,
@@ -162,6 +162,7 @@ impl Forwarder {
             timeout_ms: u64::try_from(batch.time_left().as_millis()).unwrap_or(u64::MAX),
             codec: batch.codec,
             count: batch.count,
+            is_divisible: batch.is_divisible,
             batch: batch.batch.clone(),
         });
     }
@@ -255,6 +256,7 @@ mod tests {
             batch: batch.freeze(),
             count: 1,
             codec: 1,
+            is_divisible: false,
             deadline: Instant::now() + time,
             sender: Sender::new(7, replies),
         });

@@ -36,6 +36,8 @@ pub(crate) struct Proposal {
     pub(crate) batch: Bytes,
     pub(crate) count: u32,
     pub(crate) codec: u8,
+    /// See [`ProposeRequest::is_divisible`](crate::ports::transport::ProposeRequest::is_divisible).
+    pub(crate) is_divisible: bool,
     pub(crate) deadline: Instant,
     /// Set for the records of a leader's task. They enter the log only while this node leads in this term.
     /// The task counts the references, to learn when all its proposals are decided.
@@ -99,7 +101,10 @@ impl Proposal {
     /// Whether a busy leader may take only the first of these records.
     pub(super) fn may_be_divided(&self) -> bool {
         let mut numbers = self.numbers();
-        numbers.next().zip(numbers.next()).is_some_and(|(first, second)| may_end_between(first, second))
+        numbers
+            .next()
+            .zip(numbers.next())
+            .is_some_and(|(first, second)| may_end_between(first, second, self.is_divisible))
     }
 
     /// Whether a busy leader may refuse this proposal. Openings cost nothing. A leader's task and a link send one thing after the other,
@@ -110,10 +115,10 @@ impl Proposal {
 }
 
 /// Whether an entry may end between two records with these numbers, in the middle of a proposal. Records without a session may be one
-/// call's batch, which is committed as a whole. The items under one key share their number. They stay together, and so do a link's records.
+/// call's batch, which is committed as a whole, unless their sender says otherwise. The items under one key share their number. They stay together, and so do a link's records.
 #[inline]
-pub(super) fn may_end_between(earlier: Number, later: Number) -> bool {
-    later.session != 0 && later != earlier && LinkId::of(later).is_none()
+pub(super) fn may_end_between(earlier: Number, later: Number, is_divisible: bool) -> bool {
+    if later.session == 0 { is_divisible } else { later != earlier && LinkId::of(later).is_none() }
 }
 
 /// The sender of a proposal. Each sender gets exactly one reply. If a `Sender` is dropped without a reply, the outcome is `Unknown`. This
@@ -220,6 +225,8 @@ pub(crate) struct Batch {
     pub(crate) count: u32,
     /// The most commands that should enter the log. A single proposal gets some leeway, because dividing it costs its client a round trip.
     pub(crate) records_max: u32,
+    /// Whether all proposals are divisible.
+    pub(crate) is_divisible: bool,
     /// The codec of the records.
     pub(crate) codec: u8,
     /// Whether the records are commands or session openings.
@@ -253,6 +260,7 @@ impl Batch {
             records.freeze()
         };
         Some(Batch {
+            is_divisible: proposals.iter().all(|p| p.is_divisible),
             proposals,
             batch: records,
             count,
@@ -306,6 +314,7 @@ mod tests {
             batch: batch.freeze(),
             count: 1,
             codec: 1,
+            is_divisible: false,
             deadline: Instant::now() + timeout,
             sender: Sender::new(7, replies),
         };

@@ -153,6 +153,7 @@ impl ProposeServer {
             batch: request.batch,
             count: request.count,
             codec: request.codec,
+            is_divisible: request.is_divisible,
             only_in_term,
             deadline: now + capped_timeout(request.timeout_ms),
             sender: Sender::new(request.id, replies.clone()).holding(held, unread.clone(), commands),

@@ -128,6 +128,7 @@ impl Facts {
         records.iter().for_each(|(number, payload)| push_record(&mut batch, *number, payload));
         ProposeRequest {
             id: input.u64(),
+            is_divisible: input.one_of(&[false, true]),
             kind,
             timeout_ms: input.near(1000),
             codec: input.mostly(Bincode::ID, Input::byte),

@@ -121,7 +121,15 @@ async fn open_session<S: Service>(cluster: &Cluster<S>, order: Order) -> u64 {
     let mut batch = BytesMut::new();
     push_record(&mut batch, Number::NONE, &Bincode::encode(&opening).expect("an opening is plain data"));
     let (kind, batch) = (ProposalKind::Openings, batch.freeze());
-    let request = ProposeRequest { id: 1, kind, timeout_ms: 1000, codec: Bincode::ID, count: 1, batch };
+    let request = ProposeRequest {
+        id: 1,
+        is_divisible: false,
+        kind,
+        timeout_ms: 1000,
+        codec: Bincode::ID,
+        count: 1,
+        batch,
+    };
     for _ in 0..60 {
         let leader = cluster.node(cluster.leader().await).endpoint();
         let outcomes = leader.propose(ProposeOpen::default(), stream::iter([request.clone()]).boxed()).await;

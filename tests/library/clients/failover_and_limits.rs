@@ -44,7 +44,15 @@ async fn a_client_leaves_a_node_that_is_cut_off_from_the_others() {
 }
 
 fn request(id: u64, batch: Bytes, count: u32) -> ProposeRequest {
-    ProposeRequest { id, kind: ProposalKind::Commands, timeout_ms: 60_000, codec: 1, count, batch }
+    ProposeRequest {
+        id,
+        is_divisible: false,
+        kind: ProposalKind::Commands,
+        timeout_ms: 60_000,
+        codec: 1,
+        count,
+        batch,
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

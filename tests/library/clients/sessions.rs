@@ -273,7 +273,15 @@ async fn send(cluster: &Cluster<List>, id: u64, records: &[(Number, u8)]) -> Out
     }
     let count = records.len() as u32;
     let kind = ProposalKind::Commands;
-    let request = ProposeRequest { id: 1, kind, timeout_ms: 10_000, codec: 1, count, batch: batch.freeze() };
+    let request = ProposeRequest {
+        id: 1,
+        is_divisible: false,
+        kind,
+        timeout_ms: 10_000,
+        codec: 1,
+        count,
+        batch: batch.freeze(),
+    };
     let requests = stream::iter([request]).chain(stream::pending()).boxed();
     let mut replies = cluster.node(id).endpoint().propose(ProposeOpen::default(), requests).await.unwrap();
     replies.next().await.unwrap().unwrap().outcome

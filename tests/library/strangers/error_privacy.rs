@@ -20,7 +20,7 @@ fn one_command(command: u64) -> ProposeRequest {
     let mut batch = BytesMut::new();
     push_record(&mut batch, Number::NONE, &Bincode::encode(&command).unwrap());
     let (kind, batch) = (ProposalKind::Commands, batch.freeze());
-    ProposeRequest { id: 1, kind, timeout_ms: 1000, codec: 1, count: 1, batch }
+    ProposeRequest { id: 1, is_divisible: false, kind, timeout_ms: 1000, codec: 1, count: 1, batch }
 }
 
 fn one_query() -> QueryRequest {

@@ -42,7 +42,8 @@ async fn a_million_tiny_commands_in_one_request_block_nobody() {
     push_record(&mut record, Number::NONE, &[255]);
     let batch: Bytes = record.repeat(1_500_000).into();
     let (kind, count) = (ProposalKind::Commands, 1_500_000);
-    let request = ProposeRequest { id: 1, kind, timeout_ms: 60_000, codec: 1, count, batch };
+    let request =
+        ProposeRequest { id: 1, is_divisible: false, kind, timeout_ms: 60_000, codec: 1, count, batch };
     let requests = stream::iter(vec![request; 3]).chain(stream::pending()).boxed();
     let stranger = cluster.network.transport("stranger").endpoint(&cluster.address(leader));
     let mut replies = stranger.propose(ProposeOpen::default(), requests).await.unwrap();

@@ -34,6 +34,7 @@ fn accepted(raft_index: u64) -> TransportResult<AppendReply> {
 fn propose(id: u64) -> ProposeRequest {
     ProposeRequest {
         id,
+        is_divisible: false,
         kind: ProposalKind::Commands,
         timeout_ms: 1000 + id,
         codec: 255,

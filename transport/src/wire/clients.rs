@@ -30,6 +30,7 @@ impl Wire for ProposeRequest {
             run,
             kind: kind.into(),
             notes,
+            is_divisible: self.is_divisible,
         }
     }
 
@@ -49,6 +50,7 @@ impl Wire for ProposeRequest {
             codec,
             count: proto.count,
             batch,
+            is_divisible: proto.is_divisible,
         })
     }
 }

@@ -110,6 +110,11 @@ impl Slot {
         }
     }
 
+    /// Whether this part has several commands without a session, which are committed together or not at all.
+    fn is_plain_batch(&self) -> bool {
+        matches!(self, Slot::Other(command) if command.numbering == Numbering::None && command.content.count() > 1)
+    }
+
     /// Number of callers that wait for this part.
     fn callers(&self) -> usize {
         if let Slot::Own(_) = self { self.count() as usize } else { 1 }
@@ -250,6 +255,7 @@ impl CommandSender {
     fn check_deadlines(&mut self, stream: Option<&Stream>) {
         let now = Instant::now();
         self.next_check = now + TICK;
+        self.drop_vain(now);
         self.waiting.expire();
         self.in_flight.iter().for_each(|(_, command)| self.waiting.wake_if_late(command, now));
         let Some(stream) = stream else { return };
@@ -551,6 +557,7 @@ impl Stream {
     ) {
         let count = if opens { 1 } else { slots.iter().map(Slot::count).sum() };
         let weight = pipeline::weight(batch.len(), count as usize);
+        let is_divisible = !slots.iter().any(Slot::is_plain_batch);
         self.messages.send(Message { slots, sent: Instant::now(), weight, opens }, |id, _| ProposeRequest {
             id,
             kind,
@@ -558,6 +565,7 @@ impl Stream {
             codec: Bincode::ID,
             count,
             batch: batch.freeze(),
+            is_divisible,
         });
     }
 }

@@ -6,7 +6,6 @@ use bytes::BytesMut;
 
 use super::in_flight::InFlight;
 use super::{CommandSender, MESSAGE_BYTES_MAX, Message, Slot, Stream, TICK};
-use crate::client::back_off::NextRound;
 use crate::client::callers::Callers;
 use crate::client::command::{Command, number};
 use crate::planted::{self, Bug};
@@ -35,22 +34,25 @@ impl CommandSender {
         crate::sometimes!("a client backs off from a busy leader");
         self.recover(stream);
         (stream.failed, stream.is_put_off) = (false, false);
-        let NextRound { pause, latency, is_lasting } = self.back_off.end_round();
-        let until = Instant::now() + pause;
+        let until = Instant::now() + self.back_off.end_round();
         loop {
-            // The leader should do no work for a caller who has left, or who will have left when the answer comes.
-            let is_in_vain = |command: &Command, callers: &Callers| {
-                is_lasting && (command.deadline <= until + latency || !callers.has_ticket(command.caller))
-            };
-            for command in self.waiting.remove_if(is_in_vain) {
-                command.finish(&self.waiting, Outcome::NotCommitted(Refusal::overloaded()));
-            }
+            self.check_deadlines(None);
             let left = Instant::now().until(until);
             if left.is_zero() {
                 return self.send_again(stream);
             }
             runtime::sleep(left.min(TICK)).await;
-            self.check_deadlines(None);
+        }
+    }
+
+    /// A busy leader should do no work for a caller who has left, or who will have left when the answer comes.
+    pub(super) fn drop_vain(&self, now: Instant) {
+        let Some(latency) = self.back_off.lasting_latency() else { return };
+        let is_vain = |command: &Command, callers: &Callers| {
+            command.deadline <= now + TICK + latency || !callers.has_ticket(command.caller)
+        };
+        for command in self.waiting.remove_if(is_vain) {
+            command.finish(&self.waiting, Outcome::NotCommitted(Refusal::overloaded()));
         }
     }
 

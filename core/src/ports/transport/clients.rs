@@ -54,6 +54,8 @@ pub struct ProposeRequest {
     pub count: u32,
     /// The records, in the layout of [`crate::format::record`].
     pub batch: Bytes,
+    /// Whether the leader may commit only the first records that have no session. Otherwise they may be one batch.
+    pub is_divisible: bool,
 }
 
 /// The outcome of a whole [`ProposeRequest`].

@@ -342,7 +342,7 @@ impl LeaderState {
         for (place, record) in (0..).zip(records_in(&batch.batch)) {
             let record = record.expect("the propose server has checked the batch");
             let number = record.number;
-            if (entering >= batch.records_max && may_end_between(earlier, number))
+            if (entering >= batch.records_max && may_end_between(earlier, number, batch.is_divisible))
                 || self.has_executed_enough(entering)
             {
                 crate::sometimes!("a leader puts off the rest of a long proposal");
@@ -496,6 +496,7 @@ mod tests {
             batch: records.freeze(),
             count: numbers.len() as u32,
             codec: Bincode::ID,
+            is_divisible: false,
             deadline: Instant::now() + Duration::from_secs(60),
             sender: Sender::new(1, replies),
         });
@@ -535,18 +536,20 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_puts_off_what_it_has_no_time_for_but_never_divides_commands_without_a_session() {
+    fn an_entry_puts_off_what_it_has_no_time_for_but_never_divides_a_batch_without_a_session() {
         let mut sessions = Sessions::default();
         let opening = Opening { name: String::new(), expiry_ms: 1000, order: crate::session::Order::Ordered };
         sessions.open(&opening, 100, WhenFull::Refuse);
         let own = |sequence| Number { session: 1, sequence, window: sequence as u16 - 1 };
-        for (numbers, decisions) in [
-            (vec![own(1), own(2), own(3), own(4), Number::NONE], "[Enter(2), PutOff(3)]"),
-            (vec![Number::NONE; 5], "[Enter(5)]"),
-            (vec![own(1), Number::NONE, Number::NONE, own(2)], "[Enter(3), PutOff(1)]"),
+        for (numbers, is_divisible, decisions) in [
+            (vec![own(1), own(2), own(3), own(4), Number::NONE], true, "[Enter(2), PutOff(3)]"),
+            (vec![Number::NONE; 5], true, "[Enter(2), PutOff(3)]"),
+            (vec![Number::NONE; 5], false, "[Enter(5)]"),
+            (vec![own(1), Number::NONE, Number::NONE, own(2)], false, "[Enter(3), PutOff(1)]"),
         ] {
             let mut batch = batch(&numbers);
             batch.records_max = 2;
+            batch.is_divisible = is_divisible;
             let plan = state(sessions.clone()).plan(batch, 100, &ExecutionTimer::default());
             assert_eq!(format!("{:?}", plan.decisions), decisions);
             let entry = plan.entry.unwrap();

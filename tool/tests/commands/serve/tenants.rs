@@ -161,8 +161,15 @@ fn the_openapi_document_shows_each_caller_only_what_it_may_use() {
 async fn send_record(tls: Tls, node: &str, kind: ProposalKind, number: Number, payload: &[u8]) -> Outcome {
     let mut batch = Default::default();
     push_record(&mut batch, number, payload);
-    let request =
-        ProposeRequest { id: 7, kind, timeout_ms: 50_000, codec: Bincode::ID, count: 1, batch: batch.into() };
+    let request = ProposeRequest {
+        id: 7,
+        is_divisible: false,
+        kind,
+        timeout_ms: 50_000,
+        codec: Bincode::ID,
+        count: 1,
+        batch: batch.into(),
+    };
     let open = ProposeOpen { cluster: Default::default(), group: 0, forwarded: false, incarnation: 0 };
     let endpoint = GrpcTransport::with_security(Security::Tls(tls)).endpoint(node);
     loop {

@@ -319,7 +319,15 @@ fn commands_and_snapshots_never_arrive_again() {
         let open = ProposeOpen { group: 1, ..ProposeOpen::default() };
         let run = vec![0; 3].into();
         let kind = ProposalKind::Commands;
-        let request = ProposeRequest { id: 1, kind, timeout_ms: 1, codec: 1, count: 1, batch: run };
+        let request = ProposeRequest {
+            id: 1,
+            is_divisible: false,
+            kind,
+            timeout_ms: 1,
+            codec: 1,
+            count: 1,
+            batch: run,
+        };
         let requests = futures_util::stream::iter([request.clone()]).boxed();
         let mut replies = proxy.propose(open, requests).await.unwrap();
         replies.next().await.unwrap().unwrap();

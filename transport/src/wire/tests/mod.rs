@@ -216,9 +216,17 @@ fn read_index_request() -> impl Strategy<Value = (Route, Confirm)> {
 
 fn propose_request() -> impl Strategy<Value = ProposeRequest> {
     let kind = prop_oneof![Just(ProposalKind::Commands), Just(ProposalKind::Openings)];
-    (any::<(u64, u64, u8, u32)>(), kind, bytes()).prop_map(|((id, timeout_ms, codec, count), kind, batch)| {
-        ProposeRequest { id, kind, timeout_ms, codec, count, batch }
-    })
+    (any::<(u64, u64, u8, u32, bool)>(), kind, bytes()).prop_map(
+        |((id, timeout_ms, codec, count, is_divisible), kind, batch)| ProposeRequest {
+            id,
+            kind,
+            timeout_ms,
+            codec,
+            count,
+            batch,
+            is_divisible,
+        },
+    )
 }
 
 /// An outcome without parts.
