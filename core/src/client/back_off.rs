@@ -24,7 +24,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// An answer is expected to take at most this long. One slow command says little about the next.
-const LATENCY_MAX: Duration = Duration::from_secs(1);
+const LATENCY_MAX: Duration = Duration::from_secs(2);
 
 /// The client never refuses a call while it holds fewer commands than this many shares. So its refusals cannot leave the leader idle.
 const HELD_SHARES: usize = 3;
@@ -45,7 +45,9 @@ struct Busy {
     share_set: Instant,
     answered_in_round: usize,
     pause: Duration,
+    /// How long the last answer has taken, and the longest of the recent ones. The first answers of a round come much sooner than its last.
     latency: Duration,
+    longest_latency: Duration,
     /// The recent time in which the client has waited for the leader, and the commands that were answered in it.
     waited: Duration,
     answered: usize,
@@ -97,9 +99,11 @@ impl BackOff {
         self.with(Busy::end_round).unwrap_or_default()
     }
 
-    /// The time that an answer will take, if the leader has been busy for more than a moment and still is.
+    /// The time that an answer may take, if the leader has been busy for more than a moment and still is.
     pub(super) fn lasting_latency(&self) -> Option<Duration> {
-        self.with(|busy, _| (busy.is_lasting() && !busy.is_quick()).then_some(busy.latency)).flatten()
+        // The leader's queue may have grown by an entry or two since then.
+        let latency = |busy: &Busy| (busy.longest_latency + ENTRY_TIME * 2).min(LATENCY_MAX);
+        self.with(|busy, _| (busy.is_lasting() && !busy.is_quick()).then(|| latency(busy))).flatten()
     }
 
     /// Whether the client refuses a new call with this timeout. `held` counts the commands that have no outcome yet.
@@ -118,6 +122,7 @@ impl Busy {
             answered_in_round: 0,
             pause: PAUSE_MIN,
             latency: ENTRY_TIME,
+            longest_latency: Duration::ZERO,
             waited: Duration::ZERO,
             answered: 0,
             counted: first.sent,
@@ -141,7 +146,8 @@ impl Busy {
         if answered == 0 {
             return;
         }
-        self.latency = sent.until(now).min(LATENCY_MAX);
+        self.latency = sent.until(now);
+        self.longest_latency = (self.longest_latency - self.longest_latency / 32).max(self.latency);
         let was_too_short = answered >= self.share && self.is_quick();
         if is_put_off {
             // The leader divides a message at twice the time of an entry.
