@@ -10,6 +10,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -18,6 +19,7 @@ use lovebird_core::ports::access::Rejection;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::runtime::Instant;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, JoinSet};
 
 pub use crate::connection::Socket;
@@ -65,7 +67,7 @@ pub struct Limits {
 pub enum WhenFull {
     /// Closes none.
     Wait,
-    /// Closes the oldest, once it has reached this age.
+    /// Closes the oldest, once it has reached this age. Unless that is zero, it first gets one more look.
     CloseOldest(Duration),
     /// Groups them by IP address, and by whether they have sent a byte. Closes the oldest of the largest group.
     CloseInLargestGroup,
@@ -83,6 +85,8 @@ pub struct Admission<P: Port> {
 
 struct Pending {
     task: AbortHandle,
+    /// Asks the task to close the connection, unless the caller can be identified at once.
+    last_look: oneshot::Sender<()>,
     source: IpAddr,
     has_spoken: Arc<AtomicBool>,
     accepted_at: Instant,
@@ -162,10 +166,14 @@ impl<P: Port> Admission<P> {
             ),
         };
         if let Some(position) = position {
-            let Pending { task, source, .. } = self.pending.remove(position);
-            task.abort();
-            let text = format!("there are too many new connections, so one from {source} is closed");
-            self.port.reject(Rejection::Connections, &text);
+            let Pending { task, last_look, source, .. } = self.pending.remove(position);
+            // On a starved node, the caller may have spoken long ago, and only its task is late. The age limits how many of those stay.
+            if matches!(self.limits.when_full, WhenFull::CloseOldest(age) if !age.is_zero()) {
+                let _ = last_look.send(());
+            } else {
+                task.abort();
+                reject_surplus(&*self.port, source);
+            }
         }
     }
 
@@ -173,11 +181,13 @@ impl<P: Port> Admission<P> {
         if self.is_full(waiting) {
             self.make_room();
         }
+        let (last_look, is_asked) = oneshot::channel();
         self.pending.push(Pending {
+            last_look,
             source: new.address.ip(),
             has_spoken: new.has_spoken.clone(),
             accepted_at: Instant::now(),
-            task: self.tasks.spawn(identify(self.port.clone(), new, self.limits.timeout)),
+            task: self.tasks.spawn(identify(self.port.clone(), new, self.limits.timeout, is_asked)),
         });
         if self.pending.len() > self.limits.new_max / 2 {
             // Lets the handshakes run. Otherwise, a burst of honest callers would push each other out.
@@ -186,9 +196,28 @@ impl<P: Port> Admission<P> {
     }
 }
 
-async fn identify<P: Port>(port: Arc<P>, new: NewConnection, timeout: Duration) -> Option<P::Arrival> {
+fn reject_surplus(port: &impl Port, source: IpAddr) {
+    let text = format!("there are too many new connections, so one from {source} is closed");
+    port.reject(Rejection::Connections, &text);
+}
+
+async fn identify<P: Port>(
+    port: Arc<P>,
+    new: NewConnection,
+    timeout: Duration,
+    last_look: oneshot::Receiver<()>,
+) -> Option<P::Arrival> {
     let address = new.address;
-    match runtime::timeout(timeout, port.identify(new)).await {
+    let mut identifying = pin!(runtime::timeout(timeout, port.identify(new)));
+    let identified = tokio::select! {
+        biased;
+        identified = &mut identifying => identified,
+        Ok(()) = last_look => {
+            reject_surplus(&*port, address.ip());
+            return None;
+        }
+    };
+    match identified {
         Ok(Ok(arrival)) => return Some(arrival),
         Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
             port.reject(Rejection::Certificate, &format!("the TLS handshake with {address} failed: {error}"));

@@ -51,6 +51,27 @@ async fn a_full_port_closes_its_oldest_connection_once_that_is_old_enough() {
 }
 
 #[tokio::test]
+async fn a_caller_who_has_spoken_is_not_closed_because_its_task_is_late() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let mut caller = TcpStream::connect(address).await.unwrap();
+    caller.write_all(b"GET").await.unwrap();
+    let (stream, from) = listener.accept().await.unwrap();
+    stream.readable().await.unwrap();
+
+    let (sender, mut rejected) = mpsc::unbounded_channel();
+    let limits = Limits { new_max: 2, timeout: LONG, when_full: WhenFull::CloseOldest(SHORT) };
+    let mut admission = Admission::new(listener, Arc::new(Reporter(sender)), limits);
+    // Nothing yields between these two steps, so the connection's task has not run yet.
+    admission.begin(NewConnection::new(stream, from), 0).await;
+    admission.make_room();
+
+    let greeted = runtime::timeout(LONG, admission.next(0)).await.unwrap();
+    assert_eq!(greeted.first_bytes, b"GET");
+    assert!(rejected.try_recv().is_err());
+}
+
+#[tokio::test]
 async fn a_port_that_closes_none_admits_the_next_caller_after_a_timeout() {
     let (_silent, rejected, _port) = crowd(WhenFull::Wait, SHORT).await;
     assert_eq!(rejected.first(), Some(&Rejection::Timeout));
