@@ -123,9 +123,7 @@ async fn a_leader_whose_disk_fails_stops_and_loses_no_acknowledged_command() {
     assert_eq!(client.propose(0).await.unwrap().reply, 1);
     // Holds back the followers' syncs until the leader has failed. Otherwise the two followers could commit the command without the leader.
     // Then an acknowledgement would be correct, and the test would prove nothing.
-    for follower in [(leader + 1) % 3, (leader + 2) % 3] {
-        gates[follower].set_closed(true);
-    }
+    let closed = [1, 2].map(|step| gates[(leader + step) % 3].close());
     disks[leader].fail_within(Path::new("log"), Fault::Sync, 1, io::ErrorKind::StorageFull);
     let failed = client.propose(2).await;
     assert!(
@@ -136,7 +134,7 @@ async fn a_leader_whose_disk_fails_stops_and_loses_no_acknowledged_command() {
     assert!(matches!(&stopped, Stopped::Storage(text) if text.contains("log")), "{stopped:?}");
     let refused = client.propose(4).await;
     assert!(matches!(refused, Err(ProposeError::NotCommitted { .. })), "{refused:?}");
-    gates.iter().for_each(|gate| gate.set_closed(false));
+    drop(closed);
     // The other nodes continue with all acknowledged commands. The failed command may or may not have taken effect.
     let other = nodes[(leader + 1) % 3].client().with_timeout(Duration::from_secs(60));
     let sum = other.propose(0).await.unwrap().reply;
