@@ -52,10 +52,12 @@ impl LoaderOptions {
 
     fn declare(&self) -> Feed {
         let sales = feeds::commands::<Topic<Sale>>(SALES);
-        match self.sink {
+        let feed = match self.sink {
             SinkKind::Automatic => Load::new(&self.postgres, SALES).records(&self.feed, sales),
             SinkKind::HandWritten => sales.exactly_once(&self.feed, self.hand_written()),
-        }
+        };
+        // Each load brings the same records to the same table, which was emptied before.
+        feed.allow_repeats()
     }
 
     fn hand_written(&self) -> Postgres<Sale> {
