@@ -155,7 +155,7 @@ class Outages(unittest.TestCase):
         cluster.send(1, "/commands?timeout_ms=3000", '{"account": "panic", "bytes": 8}')
         self.assert_fires("LovebirdCommandFailed")
         cluster.kill()
-        cluster.flags = []
+        cluster.flags = ["--failed-records=stop"]
         cluster.start()
         self.assert_ends(1, "this account is cursed")
         self.assert_fires("LovebirdClusterDown")
@@ -178,6 +178,17 @@ class Outages(unittest.TestCase):
         cluster.write("x+=1")
         self.wait_for_line(3, "differs from a majority")
         self.assert_fires("LovebirdReplicasDiffer")
+
+    def test_a_build_changes_history(self):
+        cluster = self.start(size=1)
+        self.assertIn("division by 0", cluster.send(1, "/", "x/=0").text())
+        cluster.kill()
+        changed = shutil.copy(cluster.program, cluster.folder)
+        with open(changed, "wb") as file:
+            file.write(cluster.program.read_bytes().replace(b"division by 0", b"division by O"))
+        cluster.start(program=changed)
+        self.wait_for_line(1, "this build changes history")
+        self.assert_fires("LovebirdNodeNotReady")
 
     def test_the_majority_is_lost_for_good(self):
         self.start()
