@@ -5,6 +5,7 @@ import re
 import shutil
 import sys
 import unittest
+from pathlib import Path
 
 from harness.cluster import Cluster
 from harness.processes import run
@@ -14,6 +15,8 @@ from sql.cluster import CONFINE
 
 from .places import serves_grpc
 from .rules import METRICS, RULES, check, scrape
+
+BUILD_ID_NOTE = (3).to_bytes(4, sys.byteorder) + b"GNU\0"
 
 
 def crc32c(data):
@@ -183,9 +186,11 @@ class Outages(unittest.TestCase):
         cluster = self.start(size=1)
         self.assertIn("division by 0", cluster.send(1, "/", "x/=0").text())
         cluster.kill()
-        changed = shutil.copy(cluster.program, cluster.folder)
-        with open(changed, "wb") as file:
-            file.write(cluster.program.read_bytes().replace(b"division by 0", b"division by O"))
+        changed = Path(shutil.copy(cluster.program, cluster.folder))
+        program = bytearray(changed.read_bytes().replace(b"division by 0", b"division by O"))
+        # A new build also gets another hash from the linker.
+        program[program.index(BUILD_ID_NOTE) + len(BUILD_ID_NOTE)] ^= 1
+        changed.write_bytes(program)
         cluster.start(program=changed)
         self.wait_for_line(1, "this build changes history")
         self.assert_fires("LovebirdNodeNotReady")
