@@ -34,6 +34,7 @@ pub(crate) async fn top_once(cluster: &Cluster) -> Result<Answer, Failure> {
     loop {
         // A rate needs two rounds.
         observer.next().await;
+        observer.check_access()?;
         let lanes = &observer.view.nodes;
         if lanes.iter().any(|lane| lane.figures.is_some()) {
             return Ok(answer(&observer.view));

@@ -129,8 +129,13 @@ impl<'a> Observer<'a> {
             progress: GroupProgress::default(),
         };
         observer.update().await;
-        observer.poller.check_access(TASK)?;
+        observer.check_access()?;
         Ok(observer)
+    }
+
+    /// Fails if the last round has brought a denial, and no report.
+    pub(super) fn check_access(&self) -> Result<(), Failure> {
+        self.poller.check_access(TASK)
     }
 
     /// Waits for the next round, and updates the view.

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::Write;
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
@@ -211,6 +211,24 @@ fn the_tool_lets_a_client_only_look_and_never_advises_it_to_retry() {
             || output.err.contains("retry")
     }));
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_denial_after_an_unanswered_first_look_is_no_reason_to_retry() {
+    let mut cluster = Cluster::stopped_shared(1, &[]);
+    let certificates = Certificates::create(&cluster, "certs");
+    certificates.give_to(&mut cluster, 1, "");
+    let line =
+        format!("top --once --patience 60 {} {}", at(&cluster, &[1]), certificates.flags("client-app"));
+    let stand_in = TcpListener::bind(address(&cluster, 1)).unwrap();
+    let tool = std::thread::spawn(move || run(&line));
+    let _unanswered = stand_in.accept().unwrap();
+    drop(stand_in);
+    cluster.start_all();
+
+    let refusal = tool.join().unwrap().refused();
+    assert!(refusal.contains("needs an operator certificate") && !refusal.contains("retry"), "{refusal}");
 }
 
 #[test]
