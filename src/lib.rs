@@ -144,6 +144,7 @@ pub use lovebird_core::node::{FailedRecords, Node};
 pub use lovebird_core::ports::transport::Read;
 pub use lovebird_core::service::Service;
 pub use lovebird_core::service::context::Context;
+pub use lovebird_core::service::event_type::{Event, Events};
 pub use lovebird_core::service::on_disk::{DiskStateMachine, OnDisk};
 pub use lovebird_core::service::primary_backup::{Primary, PrimaryBackup};
 pub use lovebird_core::service::state_machine::{Snapshot, StateMachine};

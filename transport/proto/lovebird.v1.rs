@@ -774,6 +774,9 @@ pub struct SubscribeRequest {
     /// True if the node should send outputs instead of entries. Older nodes ignore this field.
     #[prost(bool, tag = "30")]
     pub with_outputs: bool,
+    /// If set, the node may leave out all but the events whose key has this hash; 0 for all events. Older nodes ignore this field.
+    #[prost(fixed64, optional, tag = "31")]
+    pub events_of: ::core::option::Option<u64>,
 }
 /// One message to a subscriber.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

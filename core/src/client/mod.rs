@@ -10,6 +10,8 @@
 //! | read a past state | [`Client::query`] with [`Read::AsOf`](crate::ports::transport::Read::AsOf) |
 //! | follow the log | [`Client::subscribe`] |
 //! | follow the replies and events | [`Client::outputs`] |
+//! | follow only the events | [`Client::events`] |
+//! | wait for a change of the state | [`Client::wait`], or [`Client::propose_when`] to act on it |
 //! | use a service that is split into groups | [`GroupClient`] |
 //! | show or change the members | [`operator::Operator`] |
 //!
@@ -57,6 +59,7 @@ mod options;
 mod outcomes;
 mod query;
 mod groups;
+mod waiting;
 mod extension;
 pub(crate) mod history;
 pub mod subscription;
@@ -73,7 +76,7 @@ use bytes::Bytes;
 
 use crate::client::operator::OperatorError;
 use crate::client::subscription::reader::Reader;
-use crate::client::subscription::{Outputs, Subscription};
+use crate::client::subscription::{EventReader, Outputs, Subscription};
 use crate::error::{Cause, ProposeError};
 use crate::format::codec::{Bincode, Codec, Data};
 use crate::format::codec::{CodecError, Fault};
@@ -105,6 +108,7 @@ pub use outcomes::{Answered, Committed, Positioned};
 use payload::Payload;
 pub(crate) use shared::Core;
 use ticket::Ticket;
+pub use waiting::{Turn, Waiter};
 
 /// After its deadline, a caller waits for this extra time, because the outcome may arrive a little late.
 const GRACE: Duration = Duration::from_millis(50);
@@ -440,6 +444,17 @@ impl<S: Service> Client<S> {
     /// Like [`Client::outputs`], but begins after a stored position, as [`Client::subscribe_after`] does.
     pub fn outputs_after<E: Data>(&self, position: Position) -> Outputs<S, E> {
         Outputs::new(self.reader().after(position))
+    }
+
+    /// Like [`Client::outputs`], but only for the events. The reader needs no command's type, and can
+    /// [keep to one key](EventReader::of_key).
+    pub fn events<E: Data>(&self, from: u64) -> EventReader<S, E> {
+        EventReader::new(self.reader_from(from))
+    }
+
+    /// Like [`Client::events`], but begins after a stored position, as [`Client::subscribe_after`] does.
+    pub fn events_after<E: Data>(&self, position: Position) -> EventReader<S, E> {
+        EventReader::new(self.reader().after(position))
     }
 
     /// Removes a subscriber that [`Subscription::register`] has registered. Succeeds if there is none with this name.

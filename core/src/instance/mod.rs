@@ -156,26 +156,31 @@ impl Instance {
 
     /// The position of the state that a query has seen with this context.
     pub(crate) fn position_at(&self, context: &Context) -> Position {
-        let ClusterInfo { id, key, .. } = self.cluster_info();
         // An entry without records may have moved the context's time on. Within an entry, that time is exact.
         let time_ns = self.history.past.time_of(context.index()).unwrap_or_else(|| nanos_of(context.time()));
-        Position::new(log_identity(id, key, self.group), context.index(), time_ns)
+        Position::new(self.log_identity(), context.index(), time_ns)
     }
 
     /// Describes the log after the record `after`. Asks no other node.
     pub(crate) fn backlog(&self, after: u64) -> Backlog {
-        let (ClusterInfo { id, key, .. }, last) = (self.cluster_info(), self.replica.applied_index());
+        let (log, last) = (self.log_identity(), self.replica.applied_index());
         let (past, next) = (&self.history.past, after.saturating_add(1));
         let is_purged = next < self.log.state().first_index;
         let first_entry = if is_purged { Some(0) } else { self.log.find(next) };
         let now = self.consensus.clock().reading().log_time_ns;
         Backlog {
-            end: Position::new(log_identity(id, key, self.group), last, past.time_of(last).unwrap_or(0)),
+            end: Position::new(log, last, past.time_of(last).unwrap_or(0)),
             time_ns: past.time_of(after),
             age_ns: past.time_of(next).zip(now).map(|(time, now)| now.saturating_sub(time)),
             bytes: first_entry.map_or(0, |raft_index| self.log.bytes_from(raft_index)),
             is_purged,
         }
+    }
+
+    /// Tells this group's log from those before a restore, a rescue or a revival.
+    pub(crate) fn log_identity(&self) -> u64 {
+        let ClusterInfo { id, key, .. } = self.cluster_info();
+        log_identity(id, key, self.group)
     }
 
     pub(crate) fn queued_commands(&self) -> u64 {

@@ -8,6 +8,7 @@ use super::{Config, Instance, Servers, Tasks, spawn_critical};
 use crate::audit::Audited;
 use crate::ports::transport::Confirm;
 use crate::raft::snapshots::{Provenance, SnapshotInstaller};
+use crate::read::event_hub::EventHub;
 use crate::read::other_logs::OtherLogs;
 use crate::read::query_server::QueryServer;
 use crate::read::read_index::{ReadRounds, ask_for_prompt_commits};
@@ -95,6 +96,7 @@ pub(super) fn start_servers(
         others: OtherLogs::new(*group, consensus.clone(), peers.clone()),
         reads: lease_reads.clone(),
         trusts_leader,
+        hub: replica.describer.keys_of_event.map(|keys_of| Arc::new(EventHub::new(keys_of, stop.clone()))),
     });
     let audit = Audited::new(*group, identity.id, config.build, consensus.clone(), &source, stop.clone());
     let audit = Arc::new(audit);

@@ -14,7 +14,7 @@ use crate::format::codec::{Bincode, Codec, Data};
 use crate::format::directory::LimitChange;
 use crate::format::drain::{Drain, Order};
 use crate::format::fork::Ancestry;
-use crate::format::identity::{GroupId, Identity, NodeId, RaftId};
+use crate::format::identity::{ClusterName, GroupId, Identity, NodeId, RaftId};
 use crate::format::link::{LinkCursor, LinkId};
 use crate::format::model::Model;
 use crate::format::position::Position;
@@ -25,10 +25,12 @@ use crate::ports::extension::{Backlog, Extension};
 use crate::ports::runtime::{self, lock};
 use crate::ports::transport::backups::{BackupHold, Cut, End, Entries, Life, NodeEnds, Round};
 use crate::ports::transport::calls::{LogEnd, Retained, ZoneWish, encode, lacking, unknown_call};
+use crate::ports::transport::events::{EventNews, EventPoll, POLLED_KEYS_MAX};
 use crate::ports::transport::skips::{FailedRecord, Inquiry, Testimony};
 use crate::ports::transport::{
     Health, NO_GROUPS, Probe, Refusal, Replies, Route, TransportError, TransportResult,
 };
+use crate::service::event_type::UNTYPED;
 use crate::session::{KeyBudgets, KeyUsage};
 
 /// Time in which a replica must catch up for a call.
@@ -68,6 +70,26 @@ impl Handler {
         self.running()?;
         self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::refusal)?;
         Ok(self.instance.replica.version_entry().versions.service)
+    }
+
+    async fn poll_events(&self, _: GroupId, poll: EventPoll) -> TransportResult<(u64, EventNews)> {
+        self.serving()?;
+        self.check_cluster(ClusterName(poll.cluster))?;
+        self.check_not_vacated()?;
+        if let Some(reason) = self.instance.replica.reason_not_to_read() {
+            return Err(TransportError::refusal(reason));
+        }
+        let source = &self.servers.source;
+        let hub = source.hub.as_ref().ok_or_else(|| lacking(UNTYPED))?;
+        if poll.log == Some(self.instance.log_identity()) {
+            let keys = poll.keys.as_deref().filter(|keys| keys.len() <= POLLED_KEYS_MAX);
+            let news = hub.poll(source, poll.after, keys).await?;
+            return Ok((self.instance.log_identity(), news));
+        }
+        // The client takes this answer for the end of an outage, so it must prove a quorum.
+        self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::refusal)?;
+        let news = EventNews { index: hub.start(source), ..EventNews::default() };
+        Ok((self.instance.log_identity(), news))
     }
 
     async fn binds_keys(&self, _: GroupId) -> TransportResult<()> {

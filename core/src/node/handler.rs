@@ -159,6 +159,14 @@ impl Handler {
         stop.refusal().map_or(Ok(()), |reason| Err(TransportError::refusal(stop.summary(&reason))))
     }
 
+    /// A group that a reshape has retired gets no further records, so nobody may wait for one.
+    pub(super) fn check_not_vacated(&self) -> TransportResult<()> {
+        if self.instance.replica.drain().is_vacated {
+            return Err(TransportError::Denied(VACATED.to_owned()));
+        }
+        Ok(())
+    }
+
     pub(crate) fn health(&self) -> Health {
         self.instance.troubles().health()
     }
@@ -377,9 +385,7 @@ impl Handler {
         self.check_cluster(request.cluster)?;
         self.check_group(request.group)?;
         self.check_incarnation(request.incarnation)?;
-        if self.instance.replica.drain().is_vacated {
-            return Err(TransportError::Denied(VACATED.to_owned()));
-        }
+        self.check_not_vacated()?;
         Ok(subscription_server::serve(
             self.servers.source.clone(),
             self.account.clone(),

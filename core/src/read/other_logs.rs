@@ -165,6 +165,7 @@ impl OtherLogs {
             from,
             if_purged: IfPurged::Tell,
             with_outputs: content == Content::Outputs,
+            events: None,
             incarnation: node.id.incarnation,
         };
         self.peers.in_time(node.id, REPLY_TIMEOUT, node.endpoint.subscribe(request)).await.ok()?.ok()

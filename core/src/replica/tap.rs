@@ -47,6 +47,7 @@ struct Recent {
     /// The taps of the node, while this one is open.
     all: Option<Arc<Taps>>,
     backfill: Backfill,
+    clearings: u64,
     /// Set while a former subscriber keeps the tap open.
     lingers_until: Option<Instant>,
 }
@@ -101,6 +102,7 @@ impl Tap {
         let mut recent = lock(&self.recent);
         (recent.batches, recent.bytes) = (VecDeque::new(), 0);
         recent.backfill = Backfill::default();
+        recent.clearings += 1;
     }
 
     /// Returns a writer for the outputs from the log index `first` on. `None` if nobody follows them.
@@ -179,6 +181,11 @@ impl OpenTap {
     /// The log index of the oldest output.
     pub(crate) fn first(&self) -> Option<u64> {
         lock(&self.tap.recent).batches.front().map(|(indexes, _)| *indexes.start())
+    }
+
+    /// Grows each time that the outputs are dropped because they may be wrong.
+    pub(crate) fn clearings(&self) -> u64 {
+        lock(&self.tap.recent).clearings
     }
 
     /// The room for older outputs. A quarter of the tap is left for those that the replica adds while subscribers catch up.

@@ -267,7 +267,8 @@ impl Context {
     }
 
     /// Emits an event: a fact that this record has caused, such as "order 17 was filled". Subscribers get the events of each record in
-    /// order, with [`Client::outputs`](crate::client::Client::outputs). Give all events of a service the same type, usually an enum.
+    /// order, with [`Client::outputs`](crate::client::Client::outputs). Give all events of a service the same type, usually an enum, and
+    /// name it in [`StateMachine::EVENTS`](super::state_machine::StateMachine::EVENTS).
     ///
     /// Events are not stored. A replay computes them again, so they must be deterministic, like the reply. They count only in `apply` and
     /// `wake`. In `query` and `execute`, this method does nothing.

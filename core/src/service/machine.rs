@@ -18,6 +18,7 @@ use crate::format::skip::{FailureKind, SKIPPED_REPLY};
 use crate::planted::{self, Bug};
 use crate::service::context::Context;
 use crate::service::encoding::{Decoded, Values};
+use crate::service::event_type::KeysOfEvent;
 use crate::service::on_disk::live::LiveStore;
 use crate::service::panics::{UserValue, contain};
 use crate::service::primary_backup::PrimaryBackup;
@@ -41,6 +42,8 @@ pub(crate) struct Describer {
     pub(crate) reply: fn(&[u8]) -> String,
     /// Whether a client of this build could decode a stored reply.
     pub(crate) check_reply: fn(&[u8]) -> Result<(), CodecError>,
+    /// `None` if the events have no type.
+    pub(crate) keys_of_event: Option<KeysOfEvent>,
 }
 
 impl Describer {
@@ -49,6 +52,7 @@ impl Describer {
             command: Values::<S>::describe::<S::Command>,
             reply: Values::<S>::describe::<S::Reply>,
             check_reply: |reply| Values::<S>::decode_response::<S::Reply>(reply).map(drop),
+            keys_of_event: Values::<S>::KEYS_OF_EVENT,
         }
     }
 }

@@ -19,6 +19,7 @@ pub mod on_disk;
 #[doc(hidden)]
 pub mod allowance;
 pub mod context;
+pub mod event_type;
 pub mod reshaping;
 pub mod text;
 #[doc(hidden)]
@@ -42,6 +43,7 @@ pub use crate::format::model::Model;
 pub use nothing::NoService;
 
 use crate::format::codec::{Data, Encoding};
+use crate::service::event_type::Events;
 use crate::service::machine::{Machine, erase, erase_primary};
 use crate::service::primary_backup::{Primary, PrimaryBackup};
 use crate::service::state_machine::{Snapshot, StateMachine};
@@ -70,6 +72,10 @@ pub trait Service: Send + 'static {
 
     /// The model.
     const MODEL: Model;
+
+    /// The type of the events.
+    #[doc(hidden)]
+    const EVENTS: Events = Events::UNTYPED;
 
     /// Whether the state is in a store.
     #[doc(hidden)]
@@ -143,6 +149,7 @@ impl<S: Service> Service for OfBuild<S> {
     type Snapshot = S::Snapshot;
 
     const MODEL: Model = S::MODEL;
+    const EVENTS: Events = S::EVENTS;
     const IS_ON_DISK: bool = S::IS_ON_DISK;
     const OPEN_FILES: u64 = S::OPEN_FILES;
     const PROPOSAL_VERSION_MAX: u32 = S::PROPOSAL_VERSION_MAX;
@@ -190,6 +197,7 @@ impl<S: StateMachine> Service for S {
     type Snapshot = S::Snapshot;
 
     const MODEL: Model = Model::StateMachine;
+    const EVENTS: Events = S::EVENTS;
     const PROPOSAL_VERSION_MAX: u32 = S::VERSION;
     const DESCRIBED_SINCE: Option<u32> = match S::ENCODING {
         Encoding::Bincode => None,
@@ -214,6 +222,7 @@ impl<S: PrimaryBackup> Service for Primary<S> {
     type Snapshot = S::Snapshot;
 
     const MODEL: Model = Model::PrimaryBackup;
+    const EVENTS: Events = S::EVENTS;
     const DESCRIBED_SINCE: Option<u32> = S::DESCRIBED_SINCE;
 
     fn erase(self) -> Erased {

@@ -55,6 +55,7 @@ use std::time::SystemTime;
 
 use crate::format::codec::{self, Data, Encoding, cbor};
 use crate::service::context::Context;
+use crate::service::event_type::Events;
 use crate::service::outline::record_part;
 use crate::service::reshaping::{OwnedKeys, cannot_split};
 use crate::service::{on_disk, text};
@@ -142,6 +143,10 @@ pub trait StateMachine: Send + 'static {
     /// **Old commands and snapshots stay in bincode.** So change the fields of their types only in a later build: when all clients are
     /// upgraded, all nodes have then taken a snapshot, and you need no older history or backup.
     const ENCODING_SINCE: u32 = 1;
+
+    /// The type of all events that the service [emits](Context::emit), such as `Events::of::<LockEvent>()`. Set this so that callers can
+    /// [wait](crate::client::Client::wait) on the keys of the events. It changes no stored byte, and needs no new version.
+    const EVENTS: Events = Events::UNTYPED;
 
     /// The newest version of the service's rules that this build supports. At least 1.
     ///

@@ -12,6 +12,7 @@ use lovebird_core::format::record::{Number, SEQUENCE_MAX, push_record};
 use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::metadata_store::{Need, Run};
 use lovebird_core::ports::snapshot_store::SnapshotId;
+use lovebird_core::ports::transport::events::EventFilter;
 use lovebird_core::ports::transport::*;
 use lovebird_core::session::{Opening, Order};
 use lovebird_transport::fuzzing::Request;
@@ -65,6 +66,7 @@ impl Facts {
                     if_purged,
                     incarnation,
                     with_outputs,
+                    events: with_outputs.then_some(EventFilter::All).filter(|_| input.yes()),
                 })
             }
             6 => {

@@ -44,6 +44,7 @@ async fn answers(node: Arc<dyn Endpoint>) -> Vec<String> {
     let queries = stream::iter([one_query()]).chain(stream::pending()).boxed();
     let subscription = SubscribeRequest {
         with_outputs: false,
+        events: None,
         cluster: Default::default(),
         group: 0,
         from: 0,

@@ -27,6 +27,7 @@ async fn start() -> (Cluster<HookedSum>, Gate) {
 async fn ask_for_state(node: &Node<HookedSum>) -> Replies<SubscribeReply> {
     let request = SubscribeRequest {
         with_outputs: false,
+        events: None,
         cluster: Default::default(),
         group: 0,
         from: 0,

@@ -23,6 +23,7 @@ fn request(if_purged: IfPurged) -> SubscribeRequest {
         if_purged,
         incarnation: 0,
         with_outputs: false,
+        events: None,
     }
 }
 

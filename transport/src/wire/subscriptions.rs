@@ -1,7 +1,10 @@
 //! Subscriptions to the log.
 
+use std::num::NonZeroU64;
+
 use lovebird_core::format::entry::encode_entries;
 use lovebird_core::format::identity::ClusterName;
+use lovebird_core::ports::transport::events::{EventFilter, KeyHash};
 use lovebird_core::ports::transport::{IfPurged, SubscribeReply, SubscribeRequest, TransportResult};
 
 use super::{Wire, entries, known_variant, required};
@@ -22,6 +25,10 @@ impl Wire for SubscribeRequest {
             if_purged: if_purged.into(),
             life: self.incarnation,
             with_outputs: self.with_outputs,
+            events_of: self.events.map(|filter| match filter {
+                EventFilter::All => 0,
+                EventFilter::OfKey(KeyHash(hash)) => hash.get(),
+            }),
         }
     }
 
@@ -36,6 +43,9 @@ impl Wire for SubscribeRequest {
             from: proto.from,
             if_purged,
             with_outputs: proto.with_outputs,
+            events: proto
+                .events_of
+                .map(|hash| NonZeroU64::new(hash).map(KeyHash).map_or(EventFilter::All, EventFilter::OfKey)),
             incarnation: proto.life,
         })
     }

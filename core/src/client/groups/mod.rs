@@ -227,11 +227,16 @@ impl<S: Service> GroupClient<S> {
     where
         S::Query: Keyed,
     {
+        let client = self.for_query(&query)?;
+        client.query(query, read).await
+    }
+
+    /// The client of the group that can answer this query.
+    pub(super) fn for_query(&self, query: &impl Keyed) -> Result<Client<S>, QueryError> {
         if query.spans_groups(self.count()) {
             let reason = "the query concerns several groups: ask each of them".to_owned();
             return Err(QueryError::Unavailable { reason, cause: Cause::Refused, applied: None });
         }
-        let client = self.for_key(query.key());
-        client.query(query, read).await
+        Ok(self.for_key(query.key()))
     }
 }

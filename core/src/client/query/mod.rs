@@ -51,7 +51,12 @@ impl<S: Service> Client<S> {
         Ok(Answered { index, answer })
     }
 
-    async fn ask(&self, query: Vec<u8>, read: Read, deadline: Instant) -> Result<(u64, Bytes), QueryError> {
+    pub(super) async fn ask(
+        &self,
+        query: Vec<u8>,
+        read: Read,
+        deadline: Instant,
+    ) -> Result<(u64, Bytes), QueryError> {
         // A monotonic handle follows only the present state.
         let Some(seen) = self.seen.as_deref().filter(|_| !matches!(read, Read::AsOf(_))) else {
             return self.core.ask(query, read, 0, deadline, self.timeout).await;
@@ -62,7 +67,7 @@ impl<S: Service> Client<S> {
     }
 }
 
-fn disagree(reason: impl ToString) -> QueryError {
+pub(super) fn disagree(reason: impl ToString) -> QueryError {
     QueryError::Codec { reason: reason.to_string(), is_too_large: false }
 }
 

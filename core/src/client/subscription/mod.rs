@@ -13,6 +13,7 @@
 
 #[doc(hidden)]
 pub mod reader;
+mod events;
 mod outputs;
 mod quorum;
 mod registration;
@@ -27,6 +28,7 @@ use crate::format::position::Position;
 use crate::ports::transport::IfPurged;
 use crate::service::encoding::Values;
 use crate::service::{Model, Service};
+pub use events::{Emitted, EventReader};
 pub use outputs::{Output, Outputs};
 use quorum::QuorumWatch;
 use reader::{Item, RawRecord, Reader};

@@ -20,6 +20,7 @@ use crate::format::record::{Record, records};
 use crate::format::skip::PLACEHOLDER;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::{self, Instant};
+use crate::ports::transport::events::EventFilter;
 use crate::ports::transport::{
     ClusterInfo, Endpoint, IfPurged, Replies, SubscribeReply, SubscribeRequest, TransportError,
     TransportResult, calls,
@@ -88,6 +89,8 @@ pub struct Reader {
     pub(super) next: u64,
     pub(super) if_purged: IfPurged,
     pub(super) with_outputs: bool,
+    /// Set if the node may leave out all but these events.
+    events: Option<EventFilter>,
     pub(super) registration: Option<Registration>,
     /// `None` unless a node has failed to compute the next output.
     pub(super) failures: Option<Failures>,
@@ -141,6 +144,7 @@ impl Reader {
             next: from,
             if_purged: IfPurged::Tell,
             with_outputs: false,
+            events: None,
             registration: None,
             failures: None,
             stream: None,
@@ -192,6 +196,11 @@ impl Reader {
     #[must_use]
     pub fn with_outputs(self) -> Self {
         Reader { with_outputs: true, ..self }
+    }
+
+    /// Makes the reader follow the outputs, of which it needs only these events.
+    pub(super) fn with_events(self, filter: EventFilter) -> Self {
+        Reader { with_outputs: true, events: Some(filter), stream: None, unread: None, ..self }
     }
 
     /// See [`Subscription::position`](super::Subscription::position).
@@ -365,6 +374,7 @@ impl Reader {
             from: self.next,
             if_purged: self.if_purged,
             with_outputs: self.with_outputs,
+            events: self.events,
             incarnation: self.incarnation,
         };
         (self.state, self.pieces, self.after_state) = Default::default();
@@ -484,10 +494,11 @@ impl Reader {
     /// Stores a record if it is the next one. Returns `false` if records before it are missing.
     pub(super) fn take_record(&mut self, record: RawRecord) -> bool {
         let (index, next) = (record.index, self.arrived.back().map_or(self.next, |last| last.index + 1));
-        if index == next {
+        let is_next = index == next || (index > next && self.events.is_some());
+        if is_next {
             self.arrived.push_back(record);
         }
-        index <= next
+        is_next || index < next
     }
 
     /// Stores the new records of an entry in `arrived`. Returns `false` if the subscription cannot use the entry, for example because

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::Confirm;
 use super::Refusal;
+use super::events::EventFilter;
 use super::{ClusterInfo, HistoryStatus, Member, MembershipVersion, Standing};
 use crate::format::entry::Entry;
 use crate::format::identity::{ClusterName, GroupId, NodeId};
@@ -239,6 +240,9 @@ pub struct SubscribeRequest {
     pub if_purged: IfPurged,
     /// Whether the node sends [`SubscribeReply::Outputs`] instead of entries. An older node ignores this field.
     pub with_outputs: bool,
+    /// With outputs: the node may leave out commands, replies, all other events, and the records that are then empty. Release 0.2.4
+    /// ignores this field.
+    pub events: Option<EventFilter>,
     /// The incarnation that this message is meant for; 0 if any node may handle the message. A node that forwards a request sets this
     /// field, because the receiver's address may belong to a different node by now.
     pub incarnation: u64,

@@ -14,6 +14,7 @@
 
 #[doc(hidden)]
 pub mod calls;
+pub mod events;
 #[doc(hidden)]
 pub mod skips;
 #[doc(hidden)]

@@ -12,13 +12,14 @@
 //! subscriber gets the state if its request asks for the state. Otherwise, the subscriber gets the reply `Purged`. The state comes from a
 //! snapshot file, which all subscribers share ([`super::state_reader`]).
 //!
-//! A subscriber can also get the replies and events of the records ([`outputs`]).
+//! A subscriber can also get the replies and events of the records ([`outputs`]), or only their [`events`].
 //!
 //! Each subscriber needs memory for a few messages. The node reserves this memory on the [`Account`] of the subscriber's connection. If the
 //! account has little memory left, the node sends smaller messages, or waits. If a subscriber reads nothing for the time [`STALL_TIMEOUT`],
 //! the node ends the subscription. The subscriber can then subscribe again, and continue after its last record.
 
 mod backfill;
+mod events;
 mod outputs;
 mod relay;
 
@@ -31,6 +32,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use tokio::sync::mpsc;
 
+use super::event_hub::EventHub;
 use super::other_logs::{Content, OtherLogs};
 use super::state_reader::StateReader;
 use crate::format::entry::Entry;
@@ -40,6 +42,7 @@ use crate::planted::{self, Bug};
 use crate::ports::budget::{Account, EACH_BYTES, Reservation, held_until_sent};
 use crate::ports::log_store::LogStore;
 use crate::ports::runtime;
+use crate::ports::transport::events::EventFilter;
 use crate::ports::transport::{
     IfPurged, Replies, SubscribeReply, SubscribeRequest, TransportError, TransportResult,
 };
@@ -88,12 +91,14 @@ pub(crate) struct Source {
     pub(crate) reads: Arc<ReadRounds>,
     /// Whether the group sleeps, and all its voters seem to run. A check of the leader would then only wake the group.
     pub(crate) trusts_leader: Box<dyn Fn() -> bool + Send + Sync>,
+    /// `None` if the service's events have no type.
+    pub(crate) hub: Option<Arc<EventHub>>,
 }
 
 impl Source {
     /// Waits until the replica has applied this record. Fails if this node reaches no leader, or if its service is stuck. The subscriber
     /// then tries another node.
-    async fn wait_for_record(&self, index: u64) -> TransportResult<()> {
+    pub(super) async fn wait_for_record(&self, index: u64) -> TransportResult<()> {
         let failure = async {
             let (mut committed, mut checks) = (None, 0_u32);
             loop {
@@ -133,7 +138,15 @@ pub(crate) fn serve(
     let subscriber = Subscriber { replies, account };
     let content = if request.with_outputs { Content::Outputs } else { Content::Entries };
     let is_pinned = request.incarnation != 0;
-    let feed = Feed { source, content, next: request.from, entry: None, is_pinned, subscriber };
+    let feed = Feed {
+        source,
+        content,
+        events: request.events,
+        next: request.from,
+        entry: None,
+        is_pinned,
+        subscriber,
+    };
     runtime::spawn(async move {
         let replies = feed.subscriber.replies.clone();
         let served = async move {
@@ -248,6 +261,8 @@ impl Subscriber {
 struct Feed {
     source: Arc<Source>,
     content: Content,
+    /// Set if the subscriber of the outputs wants only events.
+    events: Option<EventFilter>,
     /// The next log index to send.
     next: u64,
     /// The raft index of the next entry to read. `None` if this raft index is not known. The node then searches the log for the record

@@ -29,6 +29,7 @@ impl Feed {
         // A subscriber that has begun a replay of its own continues that more cheaply.
         let mut may_backfill = true;
         loop {
+            self.pass_other_keys().await?;
             self.wait_for_record().await?;
             let room = self.subscriber.reserve(MESSAGE_BYTES_MAX).await?.bytes();
             if let Some((batch, next)) = tap.read(self.next, room) {
@@ -106,6 +107,7 @@ impl Feed {
     }
 
     pub(super) async fn send_outputs(&self, batch: Bytes) -> Result<(), End> {
+        let batch = self.filter(batch);
         // A single large output may need more memory than was free.
         let mut held = self.subscriber.account.hold_unchecked(batch.len());
         for message in messages(batch) {

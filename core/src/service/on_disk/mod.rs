@@ -68,6 +68,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use super::context::Context;
+use super::event_type::Events;
 use super::reshaping::{MemorySnapshot, OwnedKeys, cannot_import, cannot_split};
 use super::state_machine::Snapshot;
 use super::{Erased, Model, Service};
@@ -109,6 +110,9 @@ pub trait DiskStateMachine: Send + Sync + 'static {
 
     /// The encoding of these four types, and of the events. Choose it once.
     const ENCODING: Encoding = Encoding::SelfDescribing;
+
+    /// See [`StateMachine::EVENTS`](super::state_machine::StateMachine::EVENTS).
+    const EVENTS: Events = Events::UNTYPED;
 
     /// See [`StateMachine::VERSION`](super::state_machine::StateMachine::VERSION).
     const VERSION: u32 = 1;
@@ -202,6 +206,7 @@ impl<S: DiskStateMachine> Service for OnDisk<S> {
     type Snapshot = NoSnapshot;
 
     const MODEL: Model = Model::StateMachine;
+    const EVENTS: Events = S::EVENTS;
     const IS_ON_DISK: bool = true;
     const OPEN_FILES: u64 = <S::Store as Store>::OPEN_FILES;
     const PROPOSAL_VERSION_MAX: u32 = S::VERSION;

@@ -31,6 +31,7 @@ pub(super) async fn try_everything(security: Security, address: &str) -> (String
     let vote = VoteRequest { vote, last: None, leadership_transfer: false, runs: Vec::new() };
     let subscribe = SubscribeRequest {
         with_outputs: false,
+        events: None,
         cluster: Default::default(),
         group: 0,
         from: 1,

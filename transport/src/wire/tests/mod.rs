@@ -14,6 +14,7 @@ use lovebird_core::format::versions::Versions;
 use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::metadata_store::{Claim, Run};
 use lovebird_core::ports::snapshot_store::SnapshotId;
+use lovebird_core::ports::transport::events::{EventFilter, KeyHash};
 use lovebird_core::ports::transport::refusal::Refusal;
 use lovebird_core::ports::transport::*;
 use lovebird_core::service::Model;
@@ -254,14 +255,17 @@ fn propose_reply() -> impl Strategy<Value = ProposeReply> {
 
 fn subscribe_request() -> impl Strategy<Value = SubscribeRequest> {
     let if_purged = prop_oneof![Just(IfPurged::Tell), Just(IfPurged::SendState)];
-    (any::<(u64, u32, u64, u64, bool)>(), if_purged).prop_map(
-        |((cluster, group, from, incarnation, with_outputs), if_purged)| SubscribeRequest {
+    let of_key = any::<String>().prop_map(|key| Some(EventFilter::OfKey(KeyHash::of(&key))));
+    let events = prop_oneof![Just(None), Just(Some(EventFilter::All)), of_key];
+    (any::<(u64, u32, u64, u64, bool)>(), if_purged, events).prop_map(
+        |((cluster, group, from, incarnation, with_outputs), if_purged, events)| SubscribeRequest {
             cluster: ClusterName(cluster),
             group,
             from,
             if_purged,
             incarnation,
             with_outputs,
+            events,
         },
     )
 }

@@ -1,0 +1,120 @@
+//! Subscriptions to the events alone.
+
+use std::marker::PhantomData;
+use std::time::{Duration, SystemTime};
+
+use super::quorum::QuorumWatch;
+use super::reader::{Item, RawRecord, Reader};
+#[allow(unused_imports, reason = "for the documentation")]
+use super::{Outputs, Subscription};
+use crate::error::SubscribeError;
+use crate::format::codec::{CodecError, Data};
+use crate::format::position::Position;
+use crate::format::reply::replies;
+use crate::ports::transport::events::{EventFilter, KeyHash};
+use crate::service::Service;
+use crate::service::encoding::Values;
+use crate::service::event_type::Event;
+
+/// Events of one record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Emitted<E> {
+    /// Log index of the record.
+    pub index: u64,
+    /// Log time of the record.
+    pub time: SystemTime,
+    /// The events that the reader has asked for, in their order. Never empty.
+    pub events: Vec<E>,
+}
+
+/// Follows the events of a service, each once and in order. Created by [`Client::events`](crate::client::Client::events).
+///
+/// It decodes no command and no reply, so it keeps working when the service gets new ones. If a node fails, it continues with another.
+///
+/// ```no_run
+/// # use lovebird_core::{client::Client, error::SubscribeError, service::{Service, event_type::Event}};
+/// # async fn example<S: Service, LockEvent: Event + std::fmt::Debug>(client: Client<S>) -> Result<(), SubscribeError> {
+/// let mut reader = client.events::<LockEvent>(1).of_key("printer");
+/// loop {
+///     println!("{:?}", reader.next().await?.events);
+/// }
+/// # }
+/// ```
+pub struct EventReader<S, E> {
+    reader: Reader,
+    quorum: Option<QuorumWatch>,
+    /// The node sends too much if keys have the same hash, or if its build knows no keys. So the reader has the last word.
+    is_wanted: Box<dyn Fn(&E) -> bool + Send + Sync>,
+    service: PhantomData<fn() -> S>,
+}
+
+impl<S, E> std::fmt::Debug for EventReader<S, E> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("EventReader").field("next", &self.reader.next).finish_non_exhaustive()
+    }
+}
+
+impl<S: Service, E: Data> EventReader<S, E> {
+    pub(in crate::client) fn new(reader: Reader) -> Self {
+        let reader = reader.with_events(EventFilter::All);
+        EventReader { reader, quorum: None, is_wanted: Box::new(|_| true), service: PhantomData }
+    }
+
+    /// Takes only the events that have this [key](Event::keys). If the service sets
+    /// [`EVENTS`](crate::service::state_machine::StateMachine::EVENTS), the node sends no others.
+    #[must_use]
+    pub fn of_key(self, key: &str) -> Self
+    where
+        E: Event,
+    {
+        let (reader, key) = (self.reader.with_events(EventFilter::OfKey(KeyHash::of(key))), key.to_owned());
+        EventReader { reader, is_wanted: Box::new(move |event| event.keys().contains(&key)), ..self }
+    }
+
+    /// See [`Subscription::fail_without_quorum`].
+    #[must_use]
+    pub fn fail_without_quorum(self, limit: Duration) -> Self {
+        EventReader { quorum: Some(QuorumWatch::new(limit)), ..self }
+    }
+
+    /// Waits for the next record that has events for this reader, without a timeout. You can drop the future and call this again without
+    /// losing an event.
+    ///
+    /// # Errors
+    /// The errors of [`Outputs::next`]. [`SubscribeError::Codec`] says that an event of a record does not have the type `E`. The next call
+    /// continues with the following record.
+    pub async fn next(&mut self) -> Result<Emitted<E>, SubscribeError> {
+        loop {
+            let Item::Record(RawRecord { index, time_ns, events, .. }) =
+                self.reader.next_watched(&mut self.quorum).await?
+            else {
+                let reason = "the node has sent a state instead".to_owned();
+                return Err(SubscribeError::Codec { index: self.reader.next, reason });
+            };
+            let events: Result<Vec<E>, _> = replies(events).map(Values::<S>::decode_reply).collect();
+            let mut events =
+                events.map_err(|CodecError(reason, ..)| SubscribeError::Codec { index, reason })?;
+            events.retain(&self.is_wanted);
+            if !events.is_empty() {
+                return Ok(Emitted {
+                    index,
+                    time: SystemTime::UNIX_EPOCH + Duration::from_nanos(time_ns),
+                    events,
+                });
+            }
+        }
+    }
+
+    /// The log index of the first record that this reader has not passed yet.
+    pub fn next_index(&self) -> u64 {
+        self.reader.next
+    }
+
+    /// See [`Subscription::position`]. [`Client::events_after`](crate::client::Client::events_after) continues there.
+    ///
+    /// While [`EventReader::next`] waits, the position also passes the records that have no event for this reader.
+    pub fn position(&self) -> Option<Position> {
+        self.reader.position()
+    }
+}
