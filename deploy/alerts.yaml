@@ -50,7 +50,7 @@ groups:
           manual: docs/monitoring.md#warnings
       # The other kinds of trouble have rules of their own.
       - alert: LovebirdNodeInTrouble
-        expr: lovebird_trouble{kind=~"hanging_disk|slow_disk|damaged|refused_certificate|behind|wrong_clock|trial"} > 0
+        expr: lovebird_trouble{kind=~"hanging_disk|slow_disk|damaged|refused_certificate|behind|wrong_clock|failed_timers|trial"} > 0
         for: 10m
         labels: { severity: warning }
         annotations:

@@ -125,6 +125,7 @@ pub mod schemas;
 pub mod sources;
 pub mod store;
 pub mod tables;
+pub mod timers;
 pub mod topics;
 mod api;
 
@@ -150,3 +151,4 @@ pub use lovebird_core::service::primary_backup::{Primary, PrimaryBackup};
 pub use lovebird_core::service::state_machine::{Snapshot, StateMachine};
 #[cfg(not(madsim))]
 pub use security::Tls;
+pub use timers::Timers;

@@ -4,6 +4,7 @@ pub use lovebird_core::ports::room::{Metered, Reservation, Room, TemporaryFolder
 #[doc(hidden)]
 pub use lovebird_core::service::allowance::{Allowance, DiskUse};
 pub use lovebird_core::service::on_disk::{CallEnd, Error, NoSnapshot, Result, Store};
+pub use lovebird_core::service::wakes::{ReadTimers, WriteTimers};
 
 #[cfg(not(madsim))]
 pub mod conformance;

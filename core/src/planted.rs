@@ -242,6 +242,8 @@ bugs! {
     SleepThroughTimer = "sleep-through-timer",
     /// A primary does not apply a wake to its working copy (breaks promise 12).
     CopySkipsWake = "copy-skips-wake",
+    /// A lease gets a grace after each election, and not only once for each renewal. So a dead holder keeps it while elections come.
+    GraceWithoutEnd = "grace-without-end",
 
     /// A node passes the commands for one group to its next group. So an entry lands in the wrong group's log.
     WrongGroup = "wrong-group",

@@ -229,7 +229,8 @@ impl<S: Service> Cluster<S> {
 
     /// Moves the log time of all groups forward by `by`. Later commands see the new time in [`Context::time`](crate::Context::time).
     ///
-    /// If timers are due by then, waits until a node has applied their wakes. For that, a majority of the nodes must be available.
+    /// On the way, time stops at each timer's deadline until a node has applied its wake. So a lease ends, and a periodic timer fires for
+    /// each period. After a hundred stops, time moves in at most a hundred equal steps. Wakes need a majority of the nodes.
     pub async fn advance_time(&self, by: Duration) {
         self.untyped.advance_time(by).await;
     }

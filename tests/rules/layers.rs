@@ -40,8 +40,8 @@ const CORE: &[&str] = &[
 const FEEDS: &[&str] = &["contracts", "delivery", "services", "streams", "operations"];
 
 const FRONT: &[&str] = &[
-    "limits", "security", "connect", "feeds", "topics", "tables", "sources", "jobs", "store", "check",
-    "schemas", "host", "history", "reshape", "builder", "embed", "testing", "serve", "api", "guide",
+    "limits", "timers", "security", "connect", "feeds", "topics", "tables", "sources", "jobs", "store",
+    "check", "schemas", "host", "history", "reshape", "builder", "embed", "testing", "serve", "api", "guide",
 ];
 
 const SIMULATION: &[&str] = &[

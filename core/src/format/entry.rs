@@ -4,7 +4,8 @@
 //! network and at a subscriber. The body depends on the kind of entry:
 //!
 //! - `Commands` and `Outcomes`: a batch of records ([`crate::format::record`]).
-//! - `Wake`: one record with an empty payload.
+//! - `Wake`: one record with an empty payload. From version 10 of the library on, it may be many such records, or one whose payload is
+//!   the log time of a skipped wake, in 8 bytes ([`crate::service::wakes`]).
 //! - `Sessions`: a batch of session openings ([`crate::session`]), which are not counted as records. From version 6 of
 //!   the library on, it may hold new budgets for keys instead, from version 7 on the order of a drain, and from version 9 on
 //!   how far keys have aged.
@@ -93,7 +94,7 @@ pub enum EntryKind {
     /// Sets the versions that are in force after this entry ([`crate::format::versions`]). Such an entry holds no records, but it has a
     /// token and a position.
     Version,
-    /// One record that makes the service handle its due timers. The leader writes it.
+    /// Records that make the service handle its due timers. The leader writes them.
     Wake,
 }
 

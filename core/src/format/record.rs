@@ -1,5 +1,5 @@
 //! Records. A record holds one command. Its bytes are the same at the client, on the network, in the log and at subscribers.
-//! The record of a wake has no command, so its payload is empty.
+//! The record of a wake has no command.
 //!
 //! A *batch* is several records, one after the other. A client sends a batch. The body of the log entry is the same batch. The replicas
 //! decode the batch. A record is little-endian:
@@ -79,7 +79,7 @@ pub struct Record {
     pub number: Number,
     /// What else the log says about the command's key.
     pub note: Option<[u8; NOTE_BYTES]>,
-    /// The encoded command. Empty for a wake.
+    /// The encoded command. A wake has none.
     pub payload: Bytes,
 }
 

@@ -28,6 +28,7 @@
 //! | 7 | a group may be drained |
 //! | 8 | each leader's records have a seed of their own |
 //! | 9 | records may have notes; keys age by seen time, have no fixed budget, and may leave early; old verdicts of skips are forgotten; SQL's patterns keep the time limit |
+//! | 10 | an entry may have many wakes; a wake may be skipped, and the next one then sets its timer aside |
 //!
 //! The library's version also decides which formats a node writes to its log, to its snapshots and to other nodes. A node writes a new
 //! format only when its version is in force. Until then, an older build can read everything that a newer build has written.
@@ -38,7 +39,7 @@ use crate::format::codec::{Bincode, Codec, CodecError};
 use crate::planted::{self, Bug};
 
 /// The newest version of the library's own rules. Each group switches to it as soon as all members support it, unless a hold is set.
-pub const LIBRARY_VERSION: u32 = 9;
+pub const LIBRARY_VERSION: u32 = 10;
 
 /// The version that links need.
 pub const LINKS_VERSION: u32 = 3;
@@ -63,6 +64,10 @@ pub const FORK_VERSION: u32 = 8;
 /// The version from which neither keys, nor the verdicts of skips, nor the work of one SQL function grow without a bound.
 #[doc(hidden)]
 pub const BOUNDS_VERSION: u32 = 9;
+
+/// The version that many wakes in one entry need, and the skip of a wake.
+#[doc(hidden)]
+pub const WAKES_VERSION: u32 = 10;
 
 /// The version of the library's rules, and the version of the service's rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -124,6 +129,11 @@ impl Versions {
     /// Whether these versions allow [notes](super::note), and let keys [age](crate::session) by seen time and leave early.
     pub(crate) fn allow_notes(self) -> bool {
         self.library >= BOUNDS_VERSION
+    }
+
+    /// Whether these versions allow many wakes in one entry, and the skip of a wake.
+    pub(crate) fn allow_single_timers(self) -> bool {
+        self.library >= WAKES_VERSION
     }
 
     /// The newest versions that two nodes have in common. One node supports `self`, and the other node supports `others`.

@@ -50,6 +50,8 @@ pub(crate) enum Trouble {
     CertificateEnds,
     /// The memory for idempotency keys is nearly full.
     KeyMemory,
+    /// The service has set timers aside.
+    FailedTimers,
     /// The cluster is a restored one that nobody has declared the real one.
     Trial,
     /// It matters to operators, but nothing else follows from it.
@@ -58,7 +60,7 @@ pub(crate) enum Trouble {
 
 impl Trouble {
     /// One trouble of each kind.
-    pub(crate) const KINDS: [Trouble; 25] = [
+    pub(crate) const KINDS: [Trouble; 26] = [
         Trouble::Stopped,
         Trouble::Retired,
         Trouble::Reshape,
@@ -82,6 +84,7 @@ impl Trouble {
         Trouble::WrongClock,
         Trouble::CertificateEnds,
         Trouble::KeyMemory,
+        Trouble::FailedTimers,
         Trouble::Trial,
         Trouble::Other,
     ];
@@ -112,6 +115,7 @@ impl Trouble {
             Trouble::WrongClock => "wrong_clock",
             Trouble::CertificateEnds => "certificate_expires",
             Trouble::KeyMemory => "key_memory",
+            Trouble::FailedTimers => "failed_timers",
             Trouble::Trial => "trial",
             Trouble::Other => "other",
         }

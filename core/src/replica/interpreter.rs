@@ -32,6 +32,7 @@ use crate::planted::{self, Bug};
 use crate::service::context::Context;
 use crate::service::machine::Machine;
 use crate::service::panics::contain;
+use crate::service::wakes::Wake;
 
 /// What an entry does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +49,17 @@ pub(crate) enum Effect {
     Commands,
     /// The service handles its due timers. A wake has no reply, and belongs to no session.
     Wake,
+}
+
+/// What has become of a wake.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WakeEnd {
+    /// It has handled one ready-made timer, and left the others to further wakes.
+    OneTimer,
+    /// It has reached no such timer. The service may have handled any number of its own.
+    Other,
+    /// The group has skipped it, or an earlier wake of its entry. It had this log time.
+    Skipped(u64),
 }
 
 /// The reason why the interpreter cannot continue. Do not use the interpreter or its state machine again.
@@ -78,6 +90,8 @@ pub(crate) struct Interpreter {
     pub(crate) version_entry: VersionEntry,
     /// The log index of the last applied record.
     pub(crate) index: u64,
+    /// `None` unless the current entry has wakes, and one of them is applied.
+    pub(crate) last_wake: Option<WakeEnd>,
     /// Size of the current entry's records that are not applied yet.
     rest_bytes: usize,
 }
@@ -85,7 +99,7 @@ pub(crate) struct Interpreter {
 impl Interpreter {
     /// Continues after a whole entry, for example the last one of a snapshot.
     pub(crate) fn after(numbering: FenceState, version_entry: VersionEntry) -> Self {
-        Interpreter { numbering, version_entry, index: numbering.last_index, rest_bytes: 0 }
+        Interpreter { numbering, version_entry, index: numbering.last_index, last_wake: None, rest_bytes: 0 }
     }
 
     /// The seed of the current entry's random numbers. `origin` is the seed of the group in this cluster.
@@ -118,7 +132,7 @@ impl Interpreter {
                 header.first_index
             )));
         }
-        self.numbering = after;
+        (self.numbering, self.last_wake) = (after, None);
         let effect = match header.kind {
             EntryKind::Blank | EntryKind::Membership => Effect::None,
             EntryKind::Barrier => Effect::Barrier,
@@ -174,9 +188,7 @@ impl Interpreter {
         context.set_record(index, record.number);
         // Run the user's code.
         if entry.header.kind == EntryKind::Wake {
-            contain(|| machine.wake(context))
-                .map_err(|panic| Fault::Panic { index, panic: format!("in `wake`: {panic}") })?;
-            return Ok(record);
+            return self.wake(entry, record.payload, machine, context).map(|()| record);
         }
         let _guard = enter(record.number, index);
         match contain(|| machine.apply(context, library, record.payload, replies)) {
@@ -186,7 +198,35 @@ impl Interpreter {
         }
     }
 
-    /// Like [`Interpreter::apply_next`], for a command that the group has skipped.
+    /// Applies the wake that was taken last. [`crate::service::wakes`] explains its kinds.
+    fn wake(
+        &mut self,
+        entry: &Entry,
+        payload: &[u8],
+        machine: &mut dyn Machine,
+        context: &mut Context,
+    ) -> Result<(), Fault> {
+        let wake = self.kind_of_wake(entry, payload);
+        context.set_wake(Some(wake));
+        contain(|| machine.wake(context))
+            .map_err(|panic| Fault::Panic { index: self.index, panic: format!("in `wake`: {panic}") })?;
+        if wake != Wake::Void {
+            self.last_wake =
+                Some(if context.has_claimed_timer() { WakeEnd::OneTimer } else { WakeEnd::Other });
+        }
+        Ok(())
+    }
+
+    fn kind_of_wake(&self, entry: &Entry, payload: &[u8]) -> Wake {
+        match payload.try_into() {
+            Ok(time) => Wake::AfterFailure(u64::from_le_bytes(time)),
+            Err(_) if self.index == entry.header.first_index => Wake::First,
+            Err(_) if matches!(self.last_wake, Some(WakeEnd::Skipped(_))) => Wake::Void,
+            Err(_) => Wake::Further,
+        }
+    }
+
+    /// Like [`Interpreter::apply_next`], for a record that the group has skipped.
     pub(crate) fn skip_next<'e>(
         &mut self,
         entry: &'e Entry,
@@ -196,6 +236,10 @@ impl Interpreter {
     ) -> Result<RecordRef<'e>, Fault> {
         let record = self.take_next(entry)?;
         context.set_record(self.index, record.number);
+        if entry.header.kind == EntryKind::Wake {
+            context.set_wake(Some(self.kind_of_wake(entry, record.payload)));
+            self.last_wake = Some(WakeEnd::Skipped(self.numbering.time));
+        }
         contain(|| machine.skip(context, replies))
             .map_err(|panic| Fault::Panic { index: self.index, panic })?;
         Ok(record)

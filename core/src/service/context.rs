@@ -13,6 +13,8 @@ use super::allowance::Allowance;
 #[doc(hidden)]
 pub use super::events::EventMark;
 use super::events::Events;
+use super::machine::nanos_of;
+use super::wakes::{Claim, Wake, Waking};
 use crate::format::codec::{CodecError, Data, Encoding};
 use crate::format::identity::ClusterId;
 use crate::format::link::LinkId;
@@ -41,6 +43,7 @@ pub struct Context {
     allowance: Option<Arc<Allowance>>,
     /// `None` where events do not count.
     events: Option<Arc<Events>>,
+    waking: Option<Waking>,
 }
 
 impl Context {
@@ -61,6 +64,7 @@ impl Context {
             is_from_link: false,
             allowance: None,
             events: None,
+            waking: None,
         }
     }
 
@@ -105,7 +109,13 @@ impl Context {
 
     /// The context in which a store repeats this call. The record has passed, so no limit may fail it, and its events are known.
     pub(super) fn for_repeat(&self) -> Self {
-        Context { allowance: None, events: None, has_read_time: None, ..*self }
+        Context {
+            allowance: None,
+            events: None,
+            has_read_time: None,
+            waking: self.wake().map(Waking::new),
+            ..*self
+        }
     }
 
     /// Gives this context another index and time. For a service that wraps another one.
@@ -113,6 +123,43 @@ impl Context {
     pub fn move_to(&mut self, index: u64, time: Duration) {
         (self.index, self.time) = (index, time);
         self.has_read_time = None;
+        self.waking = None;
+    }
+
+    /// Makes this the context of a wake, or of something else.
+    pub(crate) fn set_wake(&mut self, wake: Option<Wake>) {
+        self.waking = wake.map(Waking::new);
+    }
+
+    /// What this record asks of the service, if it is a wake.
+    #[doc(hidden)]
+    pub fn wake(&self) -> Option<Wake> {
+        self.waking.as_ref().map(|waking| waking.wake)
+    }
+
+    /// Begins a wake, and returns whether the service gets it. `next_wake` asks the service.
+    pub(super) fn begin_wake(&self, next_wake: impl FnOnce() -> Option<SystemTime>) -> bool {
+        self.waking.iter().for_each(Waking::begin);
+        match self.wake() {
+            Some(Wake::Further) => next_wake().is_some_and(|due| due <= self.time()),
+            wake => wake != Some(Wake::Void),
+        }
+    }
+
+    /// Says what must become of the first timer of a set, which has this deadline in nanoseconds. `None` leaves it as it is.
+    #[doc(hidden)]
+    pub fn claim_timer(&self, deadline: u64) -> Option<Claim> {
+        let now = nanos_of(self.time());
+        match &self.waking {
+            Some(waking) => waking.claim(deadline, now),
+            None => (deadline <= now).then_some(Claim::Fire),
+        }
+    }
+
+    /// Whether this is a wake that has reached a ready-made timer.
+    #[doc(hidden)]
+    pub fn has_claimed_timer(&self) -> bool {
+        self.waking.as_ref().is_some_and(Waking::has_claimed)
     }
 
     /// Calls `apply` with this context. Also returns the events that it emits, as text. For the simulator.

@@ -19,6 +19,7 @@ use super::on_disk::detached::{DetachedStore, StoreFailure};
 use super::outline::{Outline, recording_events, recording_parts};
 use super::reshaping::{CannotSplit, MemorySnapshot, OwnedKeys};
 use super::text::state_text;
+use super::wakes::Wake;
 use crate::format::identity::ClusterId;
 use crate::format::reply::{Reply, replies};
 use crate::format::versions::Versions;
@@ -51,6 +52,8 @@ pub struct Place {
     pub versions: Versions,
     /// Whether a link has brought the record.
     pub is_from_link: bool,
+    /// What a wake asks of the service. A wake without this is the first of its entry.
+    pub wake: Option<Wake>,
 }
 
 impl Place {
@@ -63,6 +66,7 @@ impl Place {
             time_ns: nanos_of(context.time()),
             versions: Versions { library: context.library_version(), service: context.version() },
             is_from_link: context.is_from_link(),
+            wake: context.wake(),
         }
     }
 
@@ -195,8 +199,9 @@ impl Detached {
 
     /// Applies the next record.
     pub fn apply(&mut self, place: Place, content: &Content) -> Result<Outputs, String> {
-        self.place = Place { is_from_link: false, ..place };
-        let context = place.context().emitting_to(&self.events);
+        self.place = Place { is_from_link: false, wake: None, ..place };
+        let mut context = place.context().emitting_to(&self.events);
+        context.set_wake((*content == Content::Wake).then(|| place.wake.unwrap_or(Wake::First)));
         let mut reply = BytesMut::new();
         let (applied, emitted) = recording_events(|| self.call(&context, content, &mut reply));
         applied?;

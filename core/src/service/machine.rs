@@ -336,7 +336,7 @@ impl<S: StateMachine> Machine for TypedMachine<S> {
 
     fn wake(&mut self, context: &Context) {
         choose_encoding::<S>(context);
-        self.machine.wake(context);
+        wake(&mut *self.machine, context);
     }
 
     fn query(&self, context: &Context, query: &[u8], answers: &mut BytesMut) -> Result<(), String> {
@@ -394,6 +394,12 @@ impl<S: StateMachine> Machine for TypedMachine<S> {
 
     fn working_copy(&self) -> Option<Box<dyn WorkingCopy>> {
         (self.copy)(&self.machine)
+    }
+}
+
+fn wake<S: StateMachine>(machine: &mut S, context: &Context) {
+    if context.begin_wake(|| machine.next_wake()) {
+        machine.wake(context);
     }
 }
 
@@ -501,7 +507,7 @@ impl<S: PrimaryBackup> WorkingCopy for TypedCopy<S> {
 
     fn wake(&mut self, context: &Context) {
         if !planted::is(Bug::CopySkipsWake) {
-            self.0.wake(context);
+            wake(&mut *self.0, context);
         }
     }
 }

@@ -28,6 +28,8 @@ pub mod encoding;
 pub mod detached;
 #[doc(hidden)]
 pub mod outline;
+#[doc(hidden)]
+pub mod wakes;
 #[cfg(madsim)]
 #[doc(hidden)]
 pub mod observed;

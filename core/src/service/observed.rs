@@ -29,7 +29,7 @@ pub trait Observer: Send + Sync {
     /// The service is about to get a record. If it panics, no output follows.
     fn on_record(&self, context: &Context, content: Content);
 
-    /// Whether the command fails now, although the service has applied it. The replica must then undo its changes.
+    /// Whether the command or the timer fails now, although the service has applied it. The replica must then undo its changes.
     fn fails(&self, context: &Context) -> bool;
 
     /// The service has applied the record. Events that a store only repeats have no outlines.
@@ -140,6 +140,10 @@ impl Machine for Observed {
         self.has_failed = false;
         self.observer.on_record(context, Content::Wake);
         let ((), emitted) = recording_events(|| self.machine.wake(context));
+        self.has_failed = context.has_claimed_timer() && self.observer.fails(context);
+        if self.has_failed {
+            resume_unwind(Box::new("the simulator makes this timer fail".to_owned()));
+        }
         self.report_output(context, &[], &emitted);
     }
 

@@ -35,6 +35,7 @@ mod limits;
 mod page_set;
 mod store;
 mod table;
+mod timers;
 mod untyped;
 
 pub use access::{Transaction, View};

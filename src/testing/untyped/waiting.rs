@@ -17,6 +17,10 @@ use crate::testing::TIMEOUT;
 /// A start waits at most this long until its cluster is formed.
 const FORMING_TIME_MAX: Duration = Duration::from_secs(10);
 
+/// `advance_time` stops at this many deadlines, and then at most that many times.
+const EXACT_STEPS: u64 = 100;
+const COARSE_STEPS: u64 = 100;
+
 impl UntypedCluster {
     /// Waits until the new cluster is formed, has its groups, and runs its feeds.
     pub(crate) fn wait_until_ready(&self) -> BoxFuture<'_, ()> {
@@ -91,18 +95,28 @@ impl UntypedCluster {
             let nodes = || self.nodes.values();
             let latest = || nodes().filter_map(|node| node.status().clock?.log_time_ns).max();
             let before = self.until("a node knows log time", latest).await;
-            let after = before.saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX));
-            self.advanced_time_ns.store(after, Ordering::Relaxed);
-            nodes().for_each(|node| node.advance_log_time(after));
-            self.until("the timers that are due have been handled", || {
+            let end = before.saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX));
+            let next_wake = || {
                 // For each group, the replica that has applied the most comes last, and so stays in the map.
                 let mut wakes: Vec<_> = nodes().flat_map(Node::next_wakes_ns).collect();
                 wakes.sort_unstable();
                 let newest: SmallMap<_, _> =
                     wakes.into_iter().map(|(group, _, wake)| (group, wake)).collect();
-                newest.values().flatten().all(|wake| *wake > after).then_some(())
-            })
-            .await;
+                newest.values().flatten().copied().min()
+            };
+            // Time stops at each deadline, because a late wake looks like an outage. The last steps share the rest equally.
+            let mut now = before;
+            for steps_left in (1..=EXACT_STEPS + COARSE_STEPS).rev() {
+                let least = if steps_left <= COARSE_STEPS { now + (end - now) / steps_left } else { now };
+                now = next_wake().map_or(end, |wake| wake.clamp(least, end));
+                self.advanced_time_ns.store(now, Ordering::Relaxed);
+                nodes().for_each(|node| node.advance_log_time(now));
+                let is_handled = || next_wake().is_none_or(|wake| wake > now).then_some(());
+                self.until("the timers that are due have been handled", is_handled).await;
+                if now == end {
+                    break;
+                }
+            }
         })
     }
 

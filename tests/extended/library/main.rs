@@ -16,6 +16,7 @@ mod promises;
 mod reshapes;
 mod sources;
 mod tables;
+mod timers;
 mod unordered_stores;
 
 // These modules of the benchmark bring their unit tests. In its own package, they would need the clients of all other systems.

@@ -69,7 +69,10 @@ impl Instance {
         }
         let record =
             records_in(&entry.body).nth(index.checked_sub(entry.header.first_index)? as usize)?.ok()?;
+        let versions = position.version_entry.versions;
         let source = match entry.header.kind {
+            // The leader writes nothing after a wake until it is applied. So no outcome of a primary depends on it.
+            EntryKind::Wake if record.payload.is_empty() && versions.allow_single_timers() => Source::Client,
             EntryKind::Wake => Source::Timer,
             EntryKind::Outcomes => Source::Primary,
             _ if LinkId::of(record.number).is_some() => Source::Link,
@@ -80,7 +83,7 @@ impl Instance {
             raft_index,
             source,
             has_taken_effect: self.replica.gate().is_settled(index),
-            allows_skips: position.version_entry.versions.library >= SURVIVAL_VERSION,
+            allows_skips: versions.library >= SURVIVAL_VERSION,
             members_then: position.membership,
             members_now: self.consensus.membership(),
         })

@@ -29,9 +29,11 @@ pub(super) struct Case {
 /// Where a record comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Source {
+    /// A client, or a timer that the next wake can set aside.
     Client,
     Link,
     Primary,
+    /// A timer that cannot be set aside.
     Timer,
 }
 
@@ -70,7 +72,9 @@ pub(super) enum Hindrance {
     Passed(NodeId),
     #[error("other members are still applying it")]
     Undecided,
-    #[error("it is a timer, which would fire again at once: start a build whose `wake` handles it")]
+    #[error(
+        "it is a timer that cannot be set aside, and would fire again at once: start a build whose `wake` handles it"
+    )]
     Timer,
     #[error(
         "node {0} runs without `failed_records`: restart it with that setting, or with --failed-records park"

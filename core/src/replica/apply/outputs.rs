@@ -79,6 +79,9 @@ impl<'a> Outputs<'a> {
         }
         if self.has_replies {
             self.replies.push(record.number, Note::of(record));
+        } else {
+            // A skipped wake has left the mark of a skip here.
+            self.replies.batch.truncate(reply_start);
         }
     }
 

@@ -29,7 +29,6 @@ impl Step {
         if !matches!(effect, Effect::Commands | Effect::Wake) {
             return StepEnd::Complete;
         }
-        let is_command = *effect == Effect::Commands;
         let has_store = machine.store().is_some();
         let before = interpreter.index;
         // The guard remembers the present place, to undo a record that fails.
@@ -45,8 +44,8 @@ impl Step {
                 break;
             };
             outputs.collect(interpreter.index, record, reply_start);
-            // Pause if the job has had its share of commands or time, or if the store has rolled back.
-            job.steps += u32::from(is_command);
+            // Pause if the job has had its share of records or time, or if the store has rolled back.
+            job.steps += 1;
             if job.is_over() || (has_store && machine.wants_commit()) {
                 break;
             }

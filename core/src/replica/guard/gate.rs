@@ -165,6 +165,11 @@ impl Gate {
         gate
     }
 
+    /// Whether this is the gate of a node's replica, and not of a replay.
+    pub(in crate::replica) fn is_live(&self) -> bool {
+        self.replica.is_some()
+    }
+
     /// Makes the records up to `index` look at the state.
     pub(super) fn watch(&self, index: u64) {
         self.attention.fetch_max(index, Ordering::SeqCst);

@@ -19,7 +19,7 @@ pub(in crate::replica) struct Guarded<'a> {
     gate: &'a Gate,
     entry: &'a Entry,
     standpoint: Standpoint,
-    /// The place at which the job has begun in this entry.
+    /// The place at which the job has begun in this entry, or that after its last skip.
     begun: Interpreter,
     context: Context,
     has_spans: bool,
@@ -98,7 +98,11 @@ impl<'a> Guarded<'a> {
             Admission::Skip => {
                 applying.keep_record(entry, *place);
                 match place.skip_next(entry, machine, &mut self.context, replies) {
-                    Ok(record) => return Some(record),
+                    Ok(record) => {
+                        // An undo only counts records from here, so it would forget that a wake was skipped.
+                        self.begun = *place;
+                        return Some(record);
+                    }
                     Err(fault) => {
                         replies.truncate(reply_start);
                         *place = applying.park(machine, entry, self.begun, id.index, Some(fault));

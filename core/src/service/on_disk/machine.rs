@@ -25,6 +25,7 @@ use crate::service::allowance::Allowance;
 use crate::service::context::Context;
 use crate::service::machine::{Capture, Describer, Machine, StateCheck, Validator, WorkingCopy};
 use crate::service::panics::contain;
+use crate::service::wakes::report_failed;
 use crate::service::{Erased, Model};
 
 /// Stored outputs are read about this many bytes at a time.
@@ -305,11 +306,10 @@ impl Machine for DiskMachine {
     /// The timers of an earlier state are unknown. But the store has followed each of their wakes. A broken store may
     /// have lost applied records, so it cannot object to a wake either.
     fn next_wake(&self, _: u32) -> Option<u64> {
-        match &self.pending {
-            Some(pending) => pending.head.next_wake,
-            None if self.repeats() || self.live.awaits_healer() => Some(0),
-            None => self.live.head().next_wake,
-        }
+        let head = self.pending.as_ref().map_or_else(|| self.live.head(), |pending| pending.head);
+        report_failed(head.failed_timers);
+        let is_unknown = self.pending.is_none() && (self.repeats() || self.live.awaits_healer());
+        if is_unknown { Some(0) } else { head.next_wake }
     }
 
     fn skip(&mut self, context: &Context, replies: &mut BytesMut) {

@@ -2,7 +2,7 @@
 //!
 //! | place | content |
 //! |---|---|
-//! | the note 2^63 − 1 | a [`Head`], and its CRC-32C |
+//! | the note 2^63 − 1 | a [`Head`], the number of timers that are set aside if there are any, and the CRC-32C of both |
 //! | the note with the last log index of a transaction | its [outputs](crate::format::output) without the commands, and their CRC-32C |
 //! | the state of a snapshot file | `LBIRDST1`, 4 bytes of length, a [`Checkpoint`], and in an image the export of the store |
 
@@ -12,12 +12,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::untyped::{AnyTransaction, AnyView};
+use super::untyped::{AnyTransaction, AnyView, Failure};
 use crate::format::codec::{Bincode, Codec};
 use crate::format::identity::ClusterId;
 use crate::ports::snapshot_store::SnapshotFile;
 use crate::service::context::Context;
 use crate::service::machine::nanos_of;
+use crate::service::wakes::counting_failed;
 
 /// The greatest key. So the head shares a page with the newest outputs.
 pub(super) const HEAD_KEY: u64 = (1 << 63) - 1;
@@ -43,7 +44,7 @@ impl Stamp {
 }
 
 /// How far a store has come.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Eq, Serialize, Deserialize)]
 pub(crate) struct Head {
     pub(crate) last: Stamp,
     /// The last version to which the service has migrated.
@@ -51,9 +52,30 @@ pub(crate) struct Head {
     /// The store has the outputs of all records after this log index.
     pub(crate) outputs_after: u64,
     pub(super) next_wake: Option<u64>,
+    /// Only the store's own note has this number. The copies in checkpoints and streams lack it, so it is not compared.
+    #[serde(skip)]
+    pub(super) failed_timers: u64,
+}
+
+impl PartialEq for Head {
+    fn eq(&self, other: &Head) -> bool {
+        let compared = |head: &Head| (head.last, head.version, head.outputs_after, head.next_wake);
+        compared(self) == compared(other)
+    }
 }
 
 impl Head {
+    /// Asks the service for its next wake.
+    pub(super) fn ask_timers(
+        &mut self,
+        transaction: &mut dyn AnyTransaction,
+        context: &Context,
+    ) -> Result<(), Failure> {
+        let (next_wake, failed_timers) = counting_failed(|| transaction.next_wake(context));
+        (self.next_wake, self.failed_timers) = (next_wake?, failed_timers);
+        Ok(())
+    }
+
     pub(crate) fn context(&self, origin: ClusterId) -> Context {
         Context::new(origin, self.last.index, self.last.term, Duration::from_nanos(self.last.time))
             .with_version(self.version)
@@ -63,11 +85,16 @@ impl Head {
         let note = read_note(view, HEAD_KEY)?;
         let (_, bytes) = note.ok_or_else(|| damaged("it is empty, or was not written by Lovebird"))?;
         Bincode::decode(&bytes)
+            .or_else(|_| Bincode::decode(&bytes).map(|(head, failed_timers)| Head { failed_timers, ..head }))
             .map_err(|_| io::Error::new(io::ErrorKind::Unsupported, "a later release has written it"))
     }
 
     pub(super) fn write(&self, transaction: &mut dyn AnyTransaction) -> io::Result<()> {
-        write_note(transaction, HEAD_KEY, Bincode::encode(self).map_err(io::Error::other)?)
+        let encoded = match self.failed_timers {
+            0 => Bincode::encode(self),
+            count => Bincode::encode(&(self, count)),
+        };
+        write_note(transaction, HEAD_KEY, encoded.map_err(io::Error::other)?)
     }
 }
 

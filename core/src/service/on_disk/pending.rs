@@ -167,7 +167,8 @@ impl Pending {
 
     pub(super) fn update_next_wake(&mut self, seed: ClusterId) -> Result<(), Failure> {
         let mut open = self.take_open()?;
-        self.head.next_wake = contained(|| open.transaction.next_wake(&self.head.context(seed)))?;
+        let context = self.head.context(seed);
+        contained(|| self.head.ask_timers(&mut *open.transaction, &context))?;
         self.open = Some(open);
         Ok(())
     }
@@ -200,7 +201,7 @@ impl Pending {
         let _watch = self.live.watch_disk();
         let Open { store, mut transaction } = self.take_open()?;
         let (live, mut head) = (&self.live, self.head);
-        head.next_wake = contained(|| transaction.next_wake(&head.context(seed)))?;
+        contained(|| head.ask_timers(&mut *transaction, &head.context(seed)))?;
         if planted::is(Bug::PositionOutsideTransaction) {
             store.commit(transaction)?;
             transaction = store.store.begin()?;

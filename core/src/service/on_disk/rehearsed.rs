@@ -120,7 +120,7 @@ impl RehearsedStore {
 
     fn migrate(&mut self, origin: ClusterId, versions: Versions) {
         let Stamp { index, term, time } = self.head.last;
-        let place = Place { origin, index, term, time_ns: time, versions, is_from_link: false };
+        let place = Place { origin, index, term, time_ns: time, versions, ..Place::default() };
         or_stop(self.store.get_mut().migrate(place, self.head.version));
         self.head.version = versions.service;
     }

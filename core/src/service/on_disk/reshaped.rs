@@ -81,7 +81,7 @@ impl LiveStore {
         // The new log begins after the snapshot, so the store keeps no outputs.
         let numbering = meta.numbering;
         let last = Stamp { index: numbering.last_index, term: numbering.term, time: numbering.time };
-        let mut head = Head { last, version: old.version, outputs_after: last.index, next_wake: None };
+        let mut head = Head { last, version: old.version, outputs_after: last.index, ..Head::default() };
         let mut transaction = store.begin().map_err(as_text)?;
         transaction.remove_notes(0..old.last.index + 1).map_err(as_text)?;
 
@@ -107,7 +107,7 @@ impl LiveStore {
             transaction = store.begin().map_err(as_text)?;
         }
 
-        head.next_wake = transaction.next_wake(&context).map_err(Failure::into_text)?;
+        head.ask_timers(&mut *transaction, &context).map_err(Failure::into_text)?;
         head.write(&mut *transaction).and_then(|()| transaction.commit()).map_err(as_text)?;
 
         let checkpoint =

@@ -106,8 +106,8 @@ impl LiveStore {
             let (mut transaction, mut head) = (new.store.begin()?, Head::default());
             // This comes before the first entry, so the oldest rules hold, whenever a replica is created.
             let migrated = migrate(&mut *transaction, &mut head, *origin, Versions::default(), None)
-                .and_then(|()| transaction.next_wake(&head.context(*origin)));
-            head.next_wake = migrated.map_err(|failure| match failure {
+                .and_then(|()| head.ask_timers(&mut *transaction, &head.context(*origin)));
+            migrated.map_err(|failure| match failure {
                 Failure::Store(error) => error,
                 Failure::Undecodable(error) => io::Error::other(error),
                 Failure::Service(text) => {

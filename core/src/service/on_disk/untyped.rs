@@ -273,7 +273,19 @@ impl<S: DiskStateMachine> AnyTransaction for Handle<S, <S::Store as Store>::Tran
             }
             Call::Skip => (push_reply(replies, Err(SKIPPED_REPLY)), CallEnd::Kept),
             Call::Wake => {
-                self.within_call(context, |service, transaction| service.wake(transaction, context))?
+                let ((), end) = self.within_call(context, |service, transaction| {
+                    let mut asked = Ok(None);
+                    let is_wanted = context.begin_wake(|| {
+                        asked = service.next_wake(transaction);
+                        *asked.as_ref().ok()?
+                    });
+                    if is_wanted { service.wake(transaction, context) } else { asked.map(drop) }
+                })?;
+                // The rollback has brought the timer back, so it would hold up all later ones for ever.
+                if end == CallEnd::RolledBack && context.has_claimed_timer() {
+                    return Err(Failure::Service("`wake` has rolled the transaction back".to_owned()));
+                }
+                ((), end)
             }
             Call::Migration => self.within_call(context, |service, transaction| {
                 service.migrate(transaction, context.version())

@@ -36,6 +36,7 @@ use crate::service::Model;
 use crate::service::context::Context;
 use crate::service::machine::{Validator, WorkingCopy};
 use crate::service::panics::contain;
+use crate::service::wakes::Wake;
 use crate::session::{KeyBudgets, Opening, Sessions, WhenFull, batch_name};
 use crate::write::door::{Allowance, Door};
 use crate::write::planner::ExecutionTimer;
@@ -253,19 +254,25 @@ impl LeaderState {
         Plan::without_callers(self.entry(EntryKind::Sessions, Bincode::ID, body.freeze(), 0))
     }
 
-    /// Plans a wake at log time `now`. A timer must be due in the state after all earlier entries.
-    pub(super) fn wake(&mut self, now: u64, executing: &ExecutionTimer) -> Plan {
+    /// Plans `count` wakes at log time `now`. A timer must be due in the state after all earlier entries.
+    pub(super) fn wakes(&mut self, now: u64, first: Wake, count: u32, executing: &ExecutionTimer) -> Plan {
         self.time = self.time.max(now);
-        self.last_index += 1;
-        let context = self.context(self.last_index);
-        if let Some(copy) = &mut self.copy {
-            executing.begin();
-            // A wake cannot be refused. If it panics here, it still enters the log, and the replicas report the panic.
-            self.is_poisoned |= contain(|| copy.wake(&context)).is_err();
-        }
         let mut body = BytesMut::new();
-        push_record(&mut body, Number::NONE, &[]);
-        Plan::without_callers(self.entry(EntryKind::Wake, Bincode::ID, body.freeze(), 1))
+        for wake in std::iter::once(first).chain(std::iter::repeat(Wake::Further)).take(count as usize) {
+            self.last_index += 1;
+            let mut context = self.context(self.last_index);
+            // A wake cannot be refused. If it panics here, it still enters the log, and the replicas report the panic.
+            if let Some(copy) = self.copy.as_mut().filter(|_| !self.is_poisoned) {
+                executing.begin();
+                context.set_wake(Some(wake));
+                self.is_poisoned = contain(|| copy.wake(&context)).is_err();
+            }
+            match wake {
+                Wake::AfterFailure(time) => push_record(&mut body, Number::NONE, &time.to_le_bytes()),
+                _ => push_record(&mut body, Number::NONE, &[]),
+            }
+        }
+        Plan::without_callers(self.entry(EntryKind::Wake, Bincode::ID, body.freeze(), count))
     }
 
     /// The context that the record at this log index will have on the replicas.

@@ -2,6 +2,7 @@
 
 mod handles;
 pub(crate) mod notes;
+mod timers;
 mod wal;
 mod record;
 mod checksums;
