@@ -9,7 +9,7 @@
 mod service;
 
 use std::error::Error;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use lovebird::{Node, NodeBuilder, Read};
 use service::{Command, Leases, Reply};
@@ -42,51 +42,42 @@ async fn main() -> Result<(), Box<dyn Error>> {
 }
 
 async fn run_demo(nodes: &[Node<Leases>]) -> Result<(), Box<dyn Error>> {
-    let acquire = |holder: &str, seconds| Command::Acquire {
-        lease: "printer".to_owned(),
-        holder: holder.to_owned(),
-        duration: Duration::from_secs(seconds),
-    };
+    let printer = || "printer".to_owned();
+    let acquire = |seconds| Command::Acquire { lease: printer(), duration: Duration::from_secs(seconds) };
     let (alice, bob) = (nodes[0].client(), nodes[1].client());
-    let granted = alice.propose(acquire("alice", 1)).await?;
+    let granted = alice.propose(acquire(1)).await?;
     println!("record {}: alice asks for the printer: {}", granted.index, describe(&granted.reply));
-    let refused = bob.propose(acquire("bob", 60)).await?;
+    let refused = bob.propose(acquire(60)).await?;
     println!("record {}: bob asks for the printer: {}", refused.index, describe(&refused.reply));
-    // A lease ends only with a record: a release or a wake. So Bob follows the log, and looks at the lease after each record.
-    let mut log = bob.subscribe(granted.index + 1);
-    let ended = loop {
-        log.next().await?;
-        let read = bob.query("printer".to_owned(), Read::AtLeast(log.next_index() - 1)).await?;
-        if read.answer.is_none() {
-            break read.index;
-        }
-    };
-    println!("record {ended}: a timer ends the lease, and bob is told");
-    let granted = bob.propose(acquire("bob", 60)).await?;
+    let ended = bob.wait("printer", printer(), Option::is_none).await?;
+    println!("record {}: a timer ends the lease, and bob is told", ended.index);
+    let granted = bob.propose(acquire(60)).await?;
     println!("record {}: bob asks again: {}", granted.index, describe(&granted.reply));
+    let Reply::Granted { token } = granted.reply else { return Err("bob does not get the lease".into()) };
+    let renewed = bob.propose(Command::Renew { lease: printer(), token }).await?;
+    println!("record {}: bob renews the lease: {}", renewed.index, describe(&renewed.reply));
     for node in nodes {
-        let read = node.client().query("printer".to_owned(), Read::AtLeast(granted.index)).await?;
-        let held = read.answer.ok_or("the lease is gone")?;
-        println!("node {}: the printer is leased to {}, token {}", node.status().id, held.holder, held.token);
+        let read = node.client().query(printer(), Read::AtLeast(granted.index)).await?;
+        println!(
+            "node {}: the printer is leased, token {}",
+            node.status().id,
+            read.answer.ok_or("the lease is gone")?
+        );
     }
     for holder in ["alice", "bob", "carol"] {
         alice.propose(Command::Enter { holder: holder.to_owned() }).await?;
     }
     let drawn = bob.propose(Command::Draw).await?;
     println!("record {}: a draw among alice, bob and carol: {}", drawn.index, describe(&drawn.reply));
-    let released =
-        bob.propose(Command::Release { lease: "printer".to_owned(), holder: "bob".to_owned() }).await?;
+    let released = bob.propose(Command::Release { lease: printer(), token }).await?;
     println!("record {}: bob releases the printer", released.index);
     Ok(())
 }
 
 fn describe(reply: &Reply) -> String {
     match reply {
-        Reply::Granted { until, token } => {
-            let left = until.duration_since(SystemTime::now()).unwrap_or_default();
-            format!("granted for {} ms, token {token}", left.as_millis())
-        }
-        Reply::Held { by, .. } => format!("refused, {by} has the lease"),
+        Reply::Granted { token } => format!("granted, token {token}"),
+        Reply::Refused => "refused".to_owned(),
         Reply::Done => "done".to_owned(),
         Reply::Drawn(Some(holder)) => holder.clone(),
         Reply::Drawn(None) => "no participants".to_owned(),

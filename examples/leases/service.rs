@@ -1,21 +1,21 @@
 //! The service: leases that expire, and a lottery. If the service used the node's own clock or random numbers, the replicas would differ.
 //! So the service uses the log time and the random numbers of [`Context`]. Every replica and every replay gets the same values, because the
-//! values come from the log. A timer ends each lease.
-//!
-//! Log time goes on during an outage, when no holder can renew its lease. So the service grants a grace after one.
+//! values come from the log. [`Timers`] ends each lease, and lets it survive an outage.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use lovebird::{Context, StateMachine};
+use lovebird::{Context, Event, Events, StateMachine, Timers};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Command {
-    /// Requests a lease, or extends it.
-    Acquire { lease: String, holder: String, duration: Duration },
+    /// Requests a lease.
+    Acquire { lease: String, duration: Duration },
+    /// Lets a lease run for its whole duration again.
+    Renew { lease: String, token: u64 },
     /// Returns a lease before it expires.
-    Release { lease: String, holder: String },
+    Release { lease: String, token: u64 },
     /// Adds the holder to the participants of the next draw.
     Enter { holder: String },
     /// Draws a winner from all participants. After the draw, the list of participants is empty.
@@ -24,92 +24,58 @@ pub enum Command {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// The holder has the lease until this time. Each new token is higher than all earlier tokens. A protected resource should remember the
-    /// highest token that it has seen, and refuse lower tokens. Then a former holder can do no harm, even if this holder has not noticed
-    /// that its lease has ended.
-    Granted { until: SystemTime, token: u64 },
-    /// Another holder has the lease until this time.
-    Held { by: String, until: SystemTime },
+    /// Each new token is higher than all earlier tokens. A protected resource should remember the highest token that it has seen, and
+    /// refuse lower tokens. Then a former holder can do no harm, even if this holder has not noticed that its lease has ended.
+    Granted { token: u64 },
+    /// Another holder has the lease, or the caller has lost it.
+    Refused,
     /// The command succeeded.
     Done,
     /// The winner of the draw; `None` if there were no participants.
     Drawn(Option<String>),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lease {
-    pub holder: String,
-    pub until: SystemTime,
-    pub token: u64,
+/// The event that a lease has begun or ended. It wakes the callers who wait for the lease with this name.
+#[derive(Serialize, Deserialize)]
+pub struct Changed(String);
+
+impl Event for Changed {
+    fn keys(&self) -> Vec<String> {
+        vec![self.0.clone()]
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leases {
-    leases: BTreeMap<String, Lease>,
-    /// The end and the name of each lease, the earliest end first.
-    ends: BTreeSet<(SystemTime, String)>,
+    leases: Timers<String>,
     entered: BTreeSet<String>,
-    /// The term of the last record.
-    term: u64,
-}
-
-/// The longest lease. Without a limit, adding the duration to the time could panic, and a panic in `apply` stops every node.
-const DURATION_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
-
-/// After an outage, each holder has at least this long to renew its lease.
-pub const GRACE: Duration = Duration::from_secs(10);
-
-/// A timer that is later than this has met an outage.
-const DELAY_MAX: Duration = Duration::from_secs(1);
-
-impl Leases {
-    /// A new term shows an election. A late timer shows an outage after which the same node leads.
-    fn grant_grace_after_outage(&mut self, context: &Context) {
-        let has_new_leader = std::mem::replace(&mut self.term, context.term()) != context.term();
-        let is_late = self.next_wake().is_some_and(|due| context.time() > due + DELAY_MAX);
-        if has_new_leader || is_late {
-            let until = context.time() + GRACE;
-            for (name, lease) in self.leases.iter_mut().filter(|(_, lease)| lease.until < until) {
-                self.ends.remove(&(lease.until, name.clone()));
-                self.ends.insert((until, name.clone()));
-                lease.until = until;
-            }
-        }
-    }
-
-    fn end(&mut self, lease: String) {
-        if let Some(held) = self.leases.remove(&lease) {
-            self.ends.remove(&(held.until, lease));
-        }
-    }
 }
 
 impl StateMachine for Leases {
     type Command = Command;
     type Reply = Reply;
     type Query = String;
-    type Answer = Option<Lease>;
+    /// The token of the lease, if it has a holder.
+    type Answer = Option<u64>;
     type Snapshot = Leases;
 
+    const EVENTS: Events = Events::of::<Changed>();
+
     fn apply(&mut self, context: &Context, command: Command) -> Reply {
-        self.grant_grace_after_outage(context);
         match command {
-            Command::Acquire { lease, holder, duration } => {
-                if let Some(held) = self.leases.get(&lease).filter(|held| held.holder != holder) {
-                    return Reply::Held { by: held.holder.clone(), until: held.until };
-                }
-                let (until, token) = (context.time() + duration.min(DURATION_MAX), context.index());
-                self.end(lease.clone());
-                self.ends.insert((until, lease.clone()));
-                self.leases.insert(lease, Lease { holder, until, token });
-                Reply::Granted { until, token }
+            Command::Acquire { lease, duration } => {
+                let Some(token) = self.leases.lease(context, lease.clone(), duration) else {
+                    return Reply::Refused;
+                };
+                context.emit(&Changed(lease));
+                Reply::Granted { token }
             }
-            Command::Release { lease, holder } => {
-                if self.leases.get(&lease).is_some_and(|held| held.holder == holder) {
-                    self.end(lease);
-                }
+            Command::Renew { lease, token } if self.leases.renew(context, &lease, token) => Reply::Done,
+            Command::Release { lease, token } if self.leases.release(&lease, token) => {
+                context.emit(&Changed(lease));
                 Reply::Done
             }
+            Command::Renew { .. } | Command::Release { .. } => Reply::Refused,
             Command::Enter { holder } => {
                 self.entered.insert(holder);
                 Reply::Done
@@ -126,18 +92,17 @@ impl StateMachine for Leases {
     }
 
     fn next_wake(&self) -> Option<SystemTime> {
-        self.ends.first().map(|(until, _)| *until)
+        self.leases.next_wake()
     }
 
     fn wake(&mut self, context: &Context) {
-        self.grant_grace_after_outage(context);
-        while let Some((_, lease)) = self.ends.first().filter(|(until, _)| *until <= context.time()) {
-            self.end(lease.clone());
+        while let Some(lease) = self.leases.pop_due(context) {
+            context.emit(&Changed(lease));
         }
     }
 
-    fn query(&self, _: &Context, lease: String) -> Option<Lease> {
-        self.leases.get(&lease).cloned()
+    fn query(&self, _: &Context, lease: String) -> Option<u64> {
+        self.leases.token(&lease)
     }
 
     fn snapshot(&self, _version: u32) -> Leases {

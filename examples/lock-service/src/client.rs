@@ -1,8 +1,7 @@
-//! The client. While it waits for a lock, it follows the log, and asks the cluster only after a record that may have changed this lock.
+//! The client. While it waits for a lock, it asks the cluster only after an event of this lock.
 
 use std::time::Duration;
 
-use lovebird::subscriptions::{Event, SubscribeError};
 use lovebird::{Client, ProposeError, QueryError, Read};
 
 use crate::service::{Command, Locks, Refusal, Request};
@@ -17,8 +16,6 @@ pub enum Error {
     Propose(#[from] ProposeError),
     #[error(transparent)]
     Query(#[from] QueryError),
-    #[error(transparent)]
-    Subscribe(#[from] SubscribeError),
 }
 
 /// A handle to the lock service. Cheap to clone. Each task that takes locks needs an owner name of its own.
@@ -43,23 +40,13 @@ impl LockClient {
         wait: Duration,
     ) -> Result<u64, Error> {
         let command = Command::Acquire { lock: lock.into(), owner: owner.into(), lease, wait };
-        let committed = self.0.propose(command).await?;
-        let (mut request, mut seen) = (committed.reply?, committed.index);
-        // The subscription begins right after the reply, so it misses no change.
-        let mut log = self.0.subscribe(seen + 1).or_state();
-        while !request.is_holder {
-            let is_other_lock =
-                matches!(log.next().await?, Event::Record(record) if record.command.lock() != lock);
-            let index = log.next_index() - 1;
-            if is_other_lock || index <= seen {
-                continue;
-            }
-            let queue = self.0.query(lock.into(), Read::AtLeast(index)).await?;
-            seen = queue.index;
-            request =
-                queue.answer.into_iter().find(|other| other.token == request.token).ok_or(Error::TimedOut)?;
+        let Request { id, token, .. } = self.0.propose(command).await?.reply?;
+        if let Some(token) = token {
+            return Ok(token);
         }
-        Ok(request.token)
+        let is_waiting = |request: &Request| request.id == id && request.token.is_none();
+        let queue = self.0.wait(lock, lock.into(), |queue| !queue.iter().any(is_waiting)).await?.answer;
+        queue.iter().find(|request| request.id == id).and_then(|request| request.token).ok_or(Error::TimedOut)
     }
 
     /// Starts the lease again. Fails with [`Refusal::NotHeld`] if the lock is already lost.

@@ -37,8 +37,10 @@ async fn run(client: &LockClient, owner: &str, line: &str) -> Result<(), Box<dyn
         ["release", lock] => client.release(lock, owner).await?,
         ["show", lock] => {
             for request in client.queue(lock).await? {
-                let verb = if request.is_holder { "holds" } else { "waits for" };
-                println!("{} {verb} {lock}, token {}", request.owner, request.token);
+                match request.token {
+                    Some(token) => println!("{} holds {lock}, token {token}", request.owner),
+                    None => println!("{} waits for {lock}", request.owner),
+                }
             }
         }
         _ => println!("{HELP}"),

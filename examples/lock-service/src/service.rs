@@ -1,14 +1,14 @@
 //! The state machine. Each lock is a queue of requests, and the first request holds the lock.
 //!
-//! Each request has one deadline: the end of its lease, or the end of its wait. A timer removes the request at that time.
+//! The holder has a lease, and each other request has a timer for the end of its wait. A request leaves its queue when that is due.
 
 use std::time::{Duration, SystemTime};
 
 use imbl::OrdMap;
-use lovebird::{Context, StateMachine};
+use lovebird::{Context, Event, Events, StateMachine, Timers};
 use serde::{Deserialize, Serialize};
 
-/// The longest lease and the longest wait. Without a limit, `time + duration` could panic, and a panic in `apply` stops every node.
+/// The longest lease and the longest wait.
 pub const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The longest name of a lock or an owner.
 pub const NAME_BYTES_MAX: usize = 256;
@@ -25,11 +25,13 @@ pub enum Command {
     Release { lock: String, owner: String },
 }
 
-impl Command {
-    /// The name of the lock that this command may change.
-    pub fn lock(&self) -> &str {
-        let (Self::Acquire { lock, .. } | Self::Renew { lock, .. } | Self::Release { lock, .. }) = self;
-        lock
+/// The event that the queue of this lock has changed. It wakes the clients who wait for the lock.
+#[derive(Serialize, Deserialize)]
+pub struct Changed(pub String);
+
+impl Event for Changed {
+    fn keys(&self) -> Vec<String> {
+        vec![self.0.clone()]
     }
 }
 
@@ -49,12 +51,11 @@ pub enum Refusal {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Request {
     pub owner: String,
-    /// The fencing token: the log index of the `Acquire`. So each holder of a lock has a higher token than all holders before it.
-    pub token: u64,
-    pub is_holder: bool,
+    /// The log index of the `Acquire`. It tells this request from later ones of the same owner.
+    pub id: u64,
     pub lease: Duration,
-    /// Log time at which the lease or the wait ends.
-    pub until: SystemTime,
+    /// The fencing token, once the request holds the lock. Each holder has a higher token than all holders before it.
+    pub token: Option<u64>,
 }
 
 /// The state.
@@ -62,8 +63,8 @@ pub struct Request {
 pub struct Locks {
     /// No queue is empty.
     queues: OrdMap<String, Vec<Request>>,
-    /// The name of the lock for each request, sorted by deadline and token.
-    deadlines: OrdMap<(SystemTime, u64), String>,
+    /// The lease or the timer of each request, by its lock and its id.
+    pub(crate) timers: Timers<(String, u64)>,
 }
 
 /// The layout of a snapshot. A later version can add another layout.
@@ -81,33 +82,21 @@ impl Locks {
         self.queue(lock).iter().find(|request| request.owner == owner)
     }
 
-    fn enqueue(&mut self, now: SystemTime, lock: &str, request: Request) -> Request {
-        self.deadlines.insert((request.until, request.token), lock.to_owned());
-        let queue = self.queues.entry(lock.to_owned()).or_default();
-        queue.push(request.clone());
-        if queue.len() == 1 { self.start_lease(now, lock) } else { request }
-    }
-
-    /// Gives a full lease to the first request in the queue.
-    fn start_lease(&mut self, now: SystemTime, lock: &str) -> Request {
-        let holder = &mut self.queues[lock][0];
-        self.deadlines.remove(&(holder.until, holder.token));
-        holder.is_holder = true;
-        holder.until = now + holder.lease;
-        self.deadlines.insert((holder.until, holder.token), lock.to_owned());
-        holder.clone()
-    }
-
-    /// Removes a request. If it held the lock, the next request gets the lock.
-    fn remove(&mut self, now: SystemTime, lock: &str, until: SystemTime, token: u64) {
-        self.deadlines.remove(&(until, token));
-        let queue = &mut self.queues[lock];
-        queue.retain(|request| request.token != token);
-        if queue.is_empty() {
-            self.queues.remove(lock);
-        } else if !queue[0].is_holder {
-            self.start_lease(now, lock);
+    /// Gives the lock to the first request in its queue, and tells the waiting clients.
+    fn grant(&mut self, context: &Context, lock: &str) {
+        match self.queues[lock].first_mut() {
+            None => _ = self.queues.remove(lock),
+            Some(first) if first.token.is_none() => {
+                first.token = self.timers.lease(context, (lock.to_owned(), first.id), first.lease);
+            }
+            Some(_) => {}
         }
+        context.emit(&Changed(lock.to_owned()));
+    }
+
+    fn remove(&mut self, context: &Context, lock: &str, id: u64) {
+        self.queues[lock].retain(|request| request.id != id);
+        self.grant(context, lock);
     }
 }
 
@@ -120,8 +109,9 @@ impl StateMachine for Locks {
     type Answer = Vec<Request>;
     type Snapshot = Saved;
 
+    const EVENTS: Events = Events::of::<Changed>();
+
     fn apply(&mut self, context: &Context, command: Command) -> Reply {
-        let now = context.time();
         match command {
             Command::Acquire { lock, owner, lease, wait } => {
                 if lock.len().max(owner.len()) > NAME_BYTES_MAX || lease.max(wait) > DURATION_MAX {
@@ -133,30 +123,34 @@ impl StateMachine for Locks {
                 if self.queue(&lock).len() >= QUEUE_MAX {
                     return Err(Refusal::QueueFull);
                 }
-                let (token, until) = (context.index(), now + wait);
-                Ok(self.enqueue(now, &lock, Request { owner, token, is_holder: false, lease, until }))
+                let id = context.index();
+                self.timers.set(context, (lock.clone(), id), wait);
+                self.queues.entry(lock.clone()).or_default().push(Request { owner, id, lease, token: None });
+                self.grant(context, &lock);
+                self.queue(&lock).last().cloned().ok_or(Refusal::NotHeld)
             }
-            Command::Renew { lock, owner } => match self.find(&lock, &owner) {
-                Some(request) if request.is_holder => Ok(self.start_lease(now, &lock)),
-                _ => Err(Refusal::NotHeld),
-            },
+            Command::Renew { lock, owner } => {
+                let request = self.find(&lock, &owner).ok_or(Refusal::NotHeld)?.clone();
+                let key = (lock, request.id);
+                let is_renewed = request.token.is_some_and(|token| self.timers.renew(context, &key, token));
+                if is_renewed { Ok(request) } else { Err(Refusal::NotHeld) }
+            }
             Command::Release { lock, owner } => {
                 let request = self.find(&lock, &owner).ok_or(Refusal::NotHeld)?.clone();
-                self.remove(now, &lock, request.until, request.token);
+                self.timers.cancel(&(lock.clone(), request.id));
+                self.remove(context, &lock, request.id);
                 Ok(request)
             }
         }
     }
 
     fn next_wake(&self) -> Option<SystemTime> {
-        self.deadlines.get_min().map(|((until, _), _)| *until)
+        self.timers.next_wake()
     }
 
     fn wake(&mut self, context: &Context) {
-        while let Some(((until, token), lock)) = self.deadlines.get_min().cloned()
-            && until <= context.time()
-        {
-            self.remove(context.time(), &lock, until, token);
+        while let Some((lock, id)) = self.timers.pop_due(context) {
+            self.remove(context, &lock, id);
         }
     }
 

@@ -1,9 +1,8 @@
 //! The workload for the plain check and the simulator: five owners compete for two locks. The invariants compare
 //! the queues before and after each record.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use lovebird::StateMachine;
 use lovebird::check::{Rng, Step, Workload};
 
 use crate::service::{Command, Locks, Request};
@@ -15,10 +14,7 @@ pub fn workload() -> Workload<Locks> {
     Workload::of(Locks::default)
         .commands(command)
         .queries(|rng| rng.one_of(&LOCKS).to_string())
-        .invariant(move |step| {
-            watchers.iter_mut().for_each(|watcher| watcher.follow(step));
-            check_timer(step, &watchers);
-        })
+        .invariant(move |step| watchers.iter_mut().for_each(|watcher| watcher.follow(step)))
         .all_incidents()
 }
 
@@ -41,11 +37,11 @@ fn command(rng: &mut Rng) -> Command {
     }
 }
 
-/// Remembers the queue of one lock, and the highest token that was granted.
+/// Remembers the queue of one lock with its deadlines, and the highest token that was granted.
 #[derive(Clone)]
 struct Watcher {
     lock: &'static str,
-    queue: Vec<Request>,
+    queue: Vec<(Request, SystemTime)>,
     highest_token: u64,
 }
 
@@ -53,35 +49,31 @@ impl Watcher {
     fn follow(&mut self, step: &Step<'_, Locks>) {
         let lock = self.lock;
         let queue = step.query(lock.into());
-        let holders: Vec<_> = queue.iter().filter(|request| request.is_holder).collect();
+        let holders: Vec<_> = queue.iter().filter(|request| request.token.is_some()).collect();
         assert_eq!(holders, Vec::from_iter(queue.first()), "only the first owner must hold {lock}");
         assert!(
-            queue.is_sorted_by_key(|request| request.token),
+            queue.is_sorted_by_key(|request| request.id),
             "an owner has jumped the queue of {lock}: {queue:?}"
         );
-        for gone in self.queue.iter().filter(|old| queue.iter().all(|new| new.token != old.token)) {
-            assert!(may_leave(step, gone), "{} has lost its place for {lock} too early", gone.owner);
+        for (gone, until) in self.queue.iter().filter(|(old, _)| queue.iter().all(|new| new.id != old.id)) {
+            assert!(may_leave(step, gone, *until), "{} has lost its place for {lock} too early", gone.owner);
         }
-        if let Some(holder) = queue.first() {
-            assert!(holder.token >= self.highest_token, "the token of {lock} went back to {}", holder.token);
-            self.highest_token = holder.token;
+        if let Some(token) = queue.first().and_then(|holder| holder.token) {
+            assert!(token >= self.highest_token, "the token of {lock} went back to {token}");
+            self.highest_token = token;
         }
-        self.queue = queue;
+        let with_deadline = |request: Request| {
+            let timer = step.state().timers.get(&(lock.to_owned(), request.id));
+            (request, timer.expect("each request has a deadline").deadline())
+        };
+        self.queue = queue.into_iter().map(with_deadline).collect();
     }
 }
 
 /// A request leaves its queue by its owner's command, or by a wake after its deadline.
-fn may_leave(step: &Step<'_, Locks>, request: &Request) -> bool {
+fn may_leave(step: &Step<'_, Locks>, request: &Request, until: SystemTime) -> bool {
     match step.reply() {
-        Some(reply) => reply.is_ok_and(|own| own.token == request.token),
-        None => request.until <= step.time(),
-    }
-}
-
-fn check_timer(step: &Step<'_, Locks>, watchers: &[Watcher]) {
-    let first = watchers.iter().flat_map(|watcher| &watcher.queue).map(|request| request.until).min();
-    assert_eq!(step.state().next_wake(), first, "the timer is not set to the first deadline");
-    if step.is_wake() {
-        assert!(first.is_none_or(|until| until > step.time()), "a request is still there after its deadline");
+        Some(reply) => reply.is_ok_and(|own| own.id == request.id),
+        None => until <= step.time(),
     }
 }

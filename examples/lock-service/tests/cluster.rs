@@ -44,11 +44,14 @@ async fn a_lease_ends_by_itself_under_a_new_leader() {
     let mut cluster = Cluster::start(3, Locks::default).await;
     let locks = LockClient::new(cluster.client());
     let alice = locks.acquire("printer", "alice", HOUR, HOUR).await.unwrap();
-    let bob = join_queue(&locks, "bob", 2 * HOUR).await;
+    let bob = join_queue(&locks, "bob", 3 * HOUR).await;
 
     let leader = cluster.leader().await;
     cluster.kill(leader).await;
+    // Alice could not renew during the election, so her lease runs once more.
     cluster.advance_time(HOUR).await;
+    assert!(!bob.is_finished());
+    cluster.advance_time(HOUR + Duration::from_secs(60)).await;
     assert!(bob.await.unwrap().unwrap() > alice);
     assert!(matches!(locks.renew("printer", "alice").await, Err(Error::Refused(Refusal::NotHeld))));
 

@@ -6,12 +6,12 @@ use lovebird::{Context, StateMachine};
 use lovebird_tests::in_memory::{ALL, Cluster, steady};
 use tokio::time::sleep;
 
-use super::service::{Command, GRACE, Leases, Reply};
+use super::service::{Command, Leases, Reply};
 
 const LEASE: Duration = Duration::from_secs(5);
 
-fn acquire(holder: &str) -> Command {
-    Command::Acquire { lease: "printer".to_owned(), holder: holder.to_owned(), duration: LEASE }
+fn acquire() -> Command {
+    Command::Acquire { lease: "printer".to_owned(), duration: LEASE }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -25,8 +25,8 @@ enum Outage {
 async fn after_each_kind_of_outage_a_holder_has_time_to_renew_its_lease() {
     for outage in [Outage::AllNodesAreDown, Outage::TheFollowersAreDown] {
         let mut cluster = Cluster::start_with(3, steady(), |_| Leases::default()).await;
-        let client = cluster.client().with_timeout(GRACE);
-        assert!(matches!(client.propose(acquire("alice")).await.unwrap().reply, Reply::Granted { .. }));
+        let client = cluster.client().with_timeout(LEASE * 2);
+        assert!(matches!(client.propose(acquire()).await.unwrap().reply, Reply::Granted { .. }));
 
         let leader = cluster.leader().await;
         let down = match outage {
@@ -48,14 +48,14 @@ async fn after_each_kind_of_outage_a_holder_has_time_to_renew_its_lease() {
             cluster.restart(*id).await;
         }
 
-        let reply = client.propose(acquire("bob")).await.unwrap().reply;
-        assert!(matches!(reply, Reply::Held { .. }), "{outage:?}: {reply:?}");
+        let reply = client.propose(acquire()).await.unwrap().reply;
+        assert!(matches!(reply, Reply::Refused), "{outage:?}: {reply:?}");
         if let Outage::TheFollowersAreDown = outage {
             assert_eq!(cluster.node(leader).status().term, term);
         }
         // A holder that does not come back loses its lease.
-        sleep(GRACE + Duration::from_millis(100)).await;
-        let reply = client.propose(acquire("bob")).await.unwrap().reply;
+        sleep(LEASE + Duration::from_millis(100)).await;
+        let reply = client.propose(acquire()).await.unwrap().reply;
         assert!(matches!(reply, Reply::Granted { .. }), "{outage:?}: {reply:?}");
     }
 }
@@ -65,7 +65,7 @@ fn a_unit_test_can_give_a_service_a_new_leader() {
     let at = |index, time| Context::for_test(index, SystemTime::UNIX_EPOCH + time);
     for (term, is_held) in [(1, false), (2, true)] {
         let mut leases = Leases::default();
-        leases.apply(&at(1, Duration::ZERO), acquire("alice"));
+        leases.apply(&at(1, Duration::ZERO), acquire());
         leases.wake(&at(2, LEASE).with_term(term));
         assert_eq!(leases.query(&at(2, LEASE), "printer".to_owned()).is_some(), is_held);
     }

@@ -43,11 +43,11 @@ fn three_owners() -> Locks {
 #[test]
 fn owners_get_the_lock_in_the_order_of_their_requests() {
     let mut locks = three_owners();
-    for (token, owner) in (1..).zip(["carol", "bob", "alice"]) {
-        let released = locks.apply(&at(3 + token), release(owner)).unwrap();
-        assert_eq!((released.is_holder, released.token), (true, token));
+    for (id, owner) in (1..).zip(["carol", "bob", "alice"]) {
+        let released = locks.apply(&at(3 + id), release(owner)).unwrap();
+        assert_eq!((released.token.is_some(), released.id), (true, id));
     }
-    assert!(locks.queues.is_empty() && locks.deadlines.is_empty());
+    assert!(locks.queues.is_empty() && locks.next_wake().is_none());
 }
 
 #[test]
@@ -65,16 +65,16 @@ fn only_the_holder_can_renew_and_the_others_give_up() {
     let mut locks = three_owners();
     assert_eq!(locks.apply(&at(9), renew("bob")), Err(Refusal::NotHeld));
     locks.apply(&at(10), renew("carol")).unwrap();
-    let renewed = locks.apply(&at(19), renew("carol")).unwrap();
-    assert_eq!((renewed.token, renewed.until), (1, time(29)));
+    locks.apply(&at(19), renew("carol")).unwrap();
     locks.wake(&at(23));
+    assert_eq!(locks.next_wake(), Some(time(29)));
     assert_eq!(owners(&locks), ["carol"]);
 }
 
 #[test]
 fn an_owner_that_asks_again_keeps_its_place() {
     let mut locks = three_owners();
-    assert_eq!(locks.apply(&at(4), acquire("bob", seconds(1), seconds(1))).unwrap().token, 2);
+    assert_eq!(locks.apply(&at(4), acquire("bob", seconds(1), seconds(1))).unwrap().id, 2);
     assert_eq!(owners(&locks), ["carol", "bob", "alice"]);
 }
 
@@ -90,6 +90,8 @@ fn hostile_commands_are_refused() {
         locks.apply(&at(5 + number), acquire(&number.to_string(), Duration::ZERO, DURATION_MAX)).unwrap();
     }
     assert_eq!(locks.apply(&at(200), acquire("eve", second, second)), Err(Refusal::QueueFull));
+    // The first wake is late, so the holder gets a grace.
     locks.wake(&at(201));
+    locks.wake(&at(203));
     assert_eq!(locks.next_wake(), None);
 }
