@@ -65,7 +65,7 @@ const WITH_FEEDS: &[Bug] = &[
     Bug::ShareOneWindow,
 ];
 
-/// Bugs that show only with a state on disk, in a repair, in a restore, at a failed record, with keys or under overload. Each comes with
+/// Bugs that show only with a state on disk, in a repair, in a restore, at a failed record, with keys or leases, or under overload. Each comes with
 /// the preset that searches for it.
 const IN_PRESETS: &[(Bug, &str)] = &[
     (Bug::PositionOutsideTransaction, "world-stores"),
@@ -81,6 +81,7 @@ const IN_PRESETS: &[(Bug, &str)] = &[
     (Bug::AgeByJumps, "world-keys"),
     (Bug::EvictBeyondRange, "world-keys"),
     (Bug::SnapshotWithoutEviction, "world-keys"),
+    (Bug::GraceWithoutEnd, "world-leases"),
     (Bug::CutInOneRound, "world-archives"),
     (Bug::NewSeedForRestoredRecords, "world-archives"),
     (Bug::ForgetLease, "world-failover"),

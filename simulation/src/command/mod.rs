@@ -62,6 +62,8 @@ enum Command {
     Slow(presets::Options),
     /// Send storms of slow commands, while nodes crash and links fail. This tests the library with a service of its own.
     Storms(presets::Options),
+    /// Let leases meet elections, and make timers fail. This tests the library with a service of its own.
+    Leases(presets::Options),
     /// Offer a shard more than it can apply, and check that its capacity is served. This tests the library with a service of its own.
     Overload(presets::Options),
     /// Run a state on disk through crashes, failing disks and damaged stores. This tests the library with a service and a store of its own.
@@ -121,6 +123,7 @@ pub fn main(scenarios: &[Scenario]) -> ExitCode {
         Command::World(options) => presets::run("world", options),
         Command::Disasters(options) => presets::run("world-disasters", options),
         Command::Slow(options) => presets::run("world-slow", options),
+        Command::Leases(options) => presets::run("world-leases", options),
         Command::Storms(options) => presets::run("world-storms", options),
         Command::Overload(options) => presets::run("world-overload", options),
         Command::Poison(options) => presets::run("world-poison", options),

@@ -8,13 +8,14 @@
 //! | module | content |
 //! |---|---|
 //! | `workload` | the commands, the feeds and the invariants |
-//! | `service`, `pages` | the service in its three forms, and the rules that they share |
+//! | `service`, `pages`, `leases` | the service in its three forms, and the rules that they share |
 //! | `store`, `databases` | the stores of the form on disk: a model of a database, and SQLite and redb |
 //! | `jobs` | a job, which runs beside the diaries in some runs |
 
 mod workload;
 mod service;
 mod pages;
+mod leases;
 mod store;
 #[cfg(feature = "stores")]
 mod databases;

@@ -8,6 +8,7 @@ use lovebird::check::Rng;
 use lovebird::{Context, Keyed};
 use serde::{Deserialize, Serialize};
 
+use super::leases::{LeaseFlaw, Leases};
 use crate::service::{faults, nanos};
 use crate::workload::mix;
 
@@ -46,6 +47,9 @@ pub(super) enum Action {
     },
     /// Adds this number of bytes to the reply.
     Reply(usize),
+    /// Begins this number of leases, which are all due at once.
+    Lease(u64, Duration),
+    Renew,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -71,6 +75,7 @@ pub(super) enum Flaw {
     LeaderHasReadAnotherState,
     WakeFindsNoTimerDue,
     MigrationIsMissingOrDoubled,
+    Lease(LeaseFlaw),
 }
 
 /// A row is also an event, and part of the reply to its command.
@@ -133,6 +138,7 @@ pub(super) struct Pages {
     lines: Vec<Line>,
     /// When each timer is due, and the digest of its row.
     timers: BTreeSet<(SystemTime, u64)>,
+    leases: Leases,
     poisons: Vec<u64>,
     /// The versions to which a store has migrated. `None` in memory.
     pub(super) migrations: Option<Vec<u32>>,
@@ -180,7 +186,7 @@ impl Pages {
     }
 
     pub(super) fn next_timer(&self) -> Option<SystemTime> {
-        self.timers.first().map(|(due, _)| *due)
+        self.timers.first().map(|(due, _)| *due).into_iter().chain(self.leases.next_wake()).min()
     }
 
     /// The row that this record would add.
@@ -223,22 +229,30 @@ impl Pages {
 
     pub(super) fn execute(&mut self, context: &Context, Command { cause, action, .. }: Command) -> Row {
         let row = self.next_row(context, cause, action);
-        if let Action::SetTimer(delay) = action {
-            self.timers.insert((context.time() + delay, row.digest()));
+        match action {
+            Action::SetTimer(delay) => _ = self.timers.insert((context.time() + delay, row.digest())),
+            Action::Lease(count, duration) => {
+                (0..count).for_each(|number| self.leases.begin(context, mix(row.digest(), number), duration));
+            }
+            Action::Renew => self.leases.renew_first(context),
+            _ => {}
         }
         self.add(context, row);
         row
     }
 
     pub(super) fn ring_timers(&mut self, context: &Context) {
-        let later = self.timers.split_off(&(context.time(), u64::MAX));
-        let due = std::mem::replace(&mut self.timers, later);
-        if due.is_empty() {
+        if self.next_timer().is_none_or(|due| due > context.time()) {
             let row = self.next_row(context, Cause::Timer(0), Action::Nothing);
             self.add(context, Row { flaw: Some(Flaw::WakeFindsNoTimerDue), ..row });
         }
-        for (_, digest) in due {
+        let later = self.timers.split_off(&(context.time(), u64::MAX));
+        for (_, digest) in std::mem::replace(&mut self.timers, later) {
             self.add(context, self.next_row(context, Cause::Timer(digest), Action::Nothing));
+        }
+        if let Some((key, flaw)) = self.leases.wake(context) {
+            let row = self.next_row(context, Cause::Timer(key), Action::Nothing);
+            self.add(context, Row { flaw: flaw.map(Flaw::Lease).or(row.flaw), ..row });
         }
     }
 

@@ -22,6 +22,9 @@ const SHARDS: &str = "books";
 
 const TIMER_DELAY_MS: u64 = 3000;
 
+/// No lease is shorter than a grace. So no renewal brings a deadline forward, and each one that a replica has asked for is reached.
+const LEASE: Duration = Duration::from_secs(2);
+
 /// A form of the service.
 trait Form: HasState<Proposal = Command, Command = Command, Query = (), Answer = Summary> {
     fn new() -> Self;
@@ -131,6 +134,7 @@ impl Diaries {
 
     fn diary<S: Form>(&self, groups: Workload<S>, has_link: bool) -> Workload<S> {
         let has_timers = self.plan.has(Feature::Timers);
+        let has_leases = self.plan.has(Feature::Leases);
         // A primary of the older build would never make such a command.
         let has_new_commands = !self.plan.has(Feature::Primary);
         let draw_action = move |rng: &mut Rng| match rng.below(8) {
@@ -138,6 +142,8 @@ impl Diaries {
             1 | 2 if has_link => Action::Forward,
             3 => Action::Undo,
             4 if has_new_commands => Action::NeedVersion2,
+            5 if has_leases => Action::Lease(*rng.one_of(&[1, 1, 1, 2, 7]), LEASE),
+            6 if has_leases => Action::Renew,
             _ => Action::Nothing,
         };
         groups

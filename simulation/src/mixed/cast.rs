@@ -47,6 +47,9 @@ pub(crate) trait Cast: Send + Sync {
     /// The number for the next poisoned command.
     fn next_poison(&self) -> u64;
 
+    /// Gives this poison to the next new wake of the group that reaches a ready-made timer.
+    fn poison_timer(&self, group: GroupId, poison: u64);
+
     fn on_turn(&self, poison: u64, turn: Turn);
 
     /// Makes a record give another result when this run of a node applies it. Only a diary in memory does that.

@@ -86,4 +86,6 @@ pub(crate) enum Feature {
     DefaultTimeouts,
     /// Commands take time while a storm lasts. So no node applies them in place.
     SlowCommands,
+    /// The diaries have leases in `Timers`, and half of the poisons hit one of those.
+    Leases,
 }

@@ -116,6 +116,12 @@ impl Cast for RecordedCast {
         self.lives.doomed.next_number()
     }
 
+    fn poison_timer(&self, group: GroupId, poison: u64) {
+        if let Some(group) = self.lives.present().with_id(group) {
+            self.lives.doomed.wait_for_timer(group, poison);
+        }
+    }
+
     fn on_turn(&self, poison: u64, turn: Turn) {
         skips::on_turn(&self.lives, poison, turn);
     }

@@ -23,6 +23,8 @@ pub(super) struct Doomed {
     numbers: AtomicU64,
     /// The number of the poison that waits in each group, by the group's label and the wanted proposal.
     waiting: Mutex<BTreeMap<(String, Option<Bytes>), u64>>,
+    /// The same for the poisons that wait for a timer.
+    waiting_for_timers: Mutex<BTreeMap<String, u64>>,
     /// The poison of each record, by its group's label, its log index and its log time. These last through all forks.
     records: Mutex<BTreeMap<(String, u64, u64), u64>>,
 }
@@ -50,6 +52,19 @@ impl Doomed {
         let mut waiting = lock(&self.waiting);
         let mut wanted = [Some(proposal.clone()), None].into_iter();
         if let Some(number) = wanted.find_map(|proposal| waiting.remove(&(group.label(), proposal))) {
+            lock(&self.records).insert((group.label(), place.index, place.time_ns), number);
+        }
+    }
+
+    pub(super) fn wait_for_timer(&self, group: &RecordedGroup, number: u64) {
+        lock(&self.waiting_for_timers).insert(group.label(), number);
+    }
+
+    /// Like [`Doomed::offer`], for a wake that has reached a timer, and that no replica has completed.
+    pub(super) fn offer_timer(&self, group: &RecordedGroup, place: Place) {
+        if self.poison_of(group, place).is_none()
+            && let Some(number) = lock(&self.waiting_for_timers).remove(&group.label())
+        {
             lock(&self.records).insert((group.label(), place.index, place.time_ns), number);
         }
     }

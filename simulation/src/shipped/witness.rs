@@ -15,6 +15,7 @@ use lovebird_core::ports::runtime;
 use lovebird_core::service::context::Context;
 use lovebird_core::service::detached::{Content, Outputs, Place, StateOutline};
 use lovebird_core::service::observed::{Executed, Observer};
+use lovebird_core::service::wakes::Wake;
 use lovebird_core::sometimes::unobserved;
 use madsim::time::TimeHandle;
 
@@ -98,8 +99,9 @@ impl Watch<'_> {
 
     fn ends_series_of_wakes(&self, index: u64) -> bool {
         let history = self.group().history();
+        // The later wakes of an entry may find no timer.
         let is_wake =
-            |back| history.record(index - back).is_some_and(|record| record.content == Content::Wake);
+            |back| history.record(index - back).is_some_and(|record| record.place.wake == Some(Wake::First));
         index.is_multiple_of(FUTILE_WAKES_MAX) && (0..FUTILE_WAKES_MAX).all(is_wake)
     }
 
@@ -222,7 +224,14 @@ impl Observer for Witness {
 
     fn fails(&self, context: &Context) -> bool {
         let doomed = &self.lives.doomed;
-        let poison = doomed.poison_of(self.watch().group(), Place::of(context));
+        let (watch, place) = (self.watch(), Place::of(context));
+        let is_new = |record: &Record| record.outputs.is_empty();
+        if matches!(place.wake, Some(Wake::First | Wake::Further))
+            && watch.group().history().record(place.index).is_some_and(is_new)
+        {
+            doomed.offer_timer(watch.group(), place);
+        }
+        let poison = doomed.poison_of(watch.group(), place);
         poison.is_some_and(|number| doomed.poisons.fails(self.node, self.run, number, context.index()))
     }
 

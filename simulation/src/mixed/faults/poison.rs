@@ -1,4 +1,4 @@
-//! A command fails on some or all nodes, after it has changed the state. The group must go on: by itself, after a skip,
+//! A command or a timer fails on some or all nodes, after it has changed the state. The group must go on: by itself, after a skip,
 //! or with a corrected build. An operator must accept a risk only if some node has lost its proof.
 //!
 //! A skip at a risk may undo an acknowledged command. So it happens only to a command that the workload has offered for that.
@@ -16,7 +16,7 @@ use lovebird::NodeId;
 use lovebird::check::Need;
 use lovebird::services::Model;
 use lovebird::shards::GroupId;
-use lovebird_core::format::versions::SURVIVAL_VERSION;
+use lovebird_core::format::versions::{SURVIVAL_VERSION, WAKES_VERSION};
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::runtime::Instant;
 use lovebird_core::ports::transport::Status;
@@ -43,13 +43,15 @@ struct Episode<'a> {
     scene: &'a Scene,
     group: GroupId,
     number: u64,
+    is_timer: bool,
 }
 
 async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     let cast = scene.cast();
     let group = *rng.one_of(&cast.groups());
     let number = cast.next_poison();
-    let episode = Episode { scene, group, number };
+    let is_timer = scene.plan.has(Feature::Leases) && rng.coin_flip();
+    let episode = Episode { scene, group, number, is_timer };
     let Some(leader) = until(async || episode.leader()).await? else { return Ok(()) };
     // Such a command passes everywhere, and fails only after a restart, as with a new build.
     let is_latent = rng.once_in(4);
@@ -69,12 +71,17 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     };
     scene.begin(&KIND, &[], format_args!("command {number}: {poison:?}"));
     lock(&cast.poisons().active).insert(number, poison);
+    if is_timer {
+        episode.await_timer().await;
+    }
 
     let has_result = Cell::new(false);
     // A small memory may refuse a key for good.
     let has_key = scene.plan.has(Feature::Keys) && !scene.plan.has(Feature::SmallKeyMemory);
     let send = async {
-        episode.send(has_key).await;
+        if !is_timer {
+            episode.send(has_key).await;
+        }
         has_result.set(true);
         Ok(())
     };
@@ -84,7 +91,8 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         } else {
             episode.strike(&passes_on, &mut rng).await
         }
-        episode.resolve(&has_result, leader.versions.library >= SURVIVAL_VERSION).await
+        let needed = if is_timer { WAKES_VERSION } else { SURVIVAL_VERSION };
+        episode.resolve(&has_result, leader.versions.library >= needed).await
     };
     try_join(send, operate).await?;
     // A replica that could apply a skipped record must skip it, too.
@@ -101,7 +109,7 @@ pub(super) async fn fail_everywhere(
     send: LocalBoxFuture<'_, Sent>,
 ) -> Result<bool, Broken> {
     let poisons = scene.cast().poisons();
-    let episode = Episode { scene, group, number };
+    let episode = Episode { scene, group, number, is_timer: false };
     let Some(leader) = until(async || episode.leader()).await? else { return Ok(false) };
     let poison = Poison {
         group,
@@ -155,11 +163,23 @@ impl Episode<'_> {
     }
 
     fn may_risk(&self) -> bool {
-        self.scene.cast().can_meet(self.group, Need::Undoable)
+        !self.is_timer && self.scene.cast().can_meet(self.group, Need::Undoable)
     }
 
     fn record(&self, kind: &str) {
         self.scene.checker.record(kind, format_args!("command {}", self.number));
+    }
+
+    /// Waits a while for a wake to meet the poison. The group may have no lease that falls due.
+    async fn await_timer(&self) {
+        self.scene.cast().poison_timer(self.group, self.number);
+        let until = Instant::now() + PATIENCE;
+        while Instant::now() < until {
+            if self.poison().is_some_and(|poison| poison.index.is_some()) {
+                return self.record("poisoned timers");
+            }
+            runtime::sleep(Duration::from_millis(5)).await;
+        }
     }
 
     async fn send(&self, has_key: bool) {
@@ -251,7 +271,7 @@ impl Episode<'_> {
             if waiting.is_err() && Instant::now() > next_step.get() && poison.index.is_some() {
                 let has_proofs = was_protected
                     && !cluster.has_lost_writes()
-                    && self.scene.cast().model(self.group) != Model::PrimaryBackup
+                    && (self.is_timer || self.scene.cast().model(self.group) != Model::PrimaryBackup)
                     && !plan.has_changes();
                 let has_passed = !poison.passed.is_empty();
                 if (has_passed && poison.passes_once) || (!has_proofs && (has_passed || !self.may_risk())) {

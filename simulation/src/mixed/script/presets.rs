@@ -72,6 +72,12 @@ pub(crate) const PRESETS: &[Preset] = &[
         ],
         ..WORLD
     },
+    Preset {
+        name: "world-leases",
+        features: &[Feature::Leases],
+        incidents: &[faults::poison::KIND],
+        ..WORLD
+    },
     Preset { name: "world-jobs", features: &[Feature::Jobs], ..WORLD },
     Preset {
         name: "world-archives",
