@@ -5,7 +5,7 @@
 //! |---|---|
 //! | the code in the manual and the examples | `scripts/manual.py` takes it from git, applies the changelog's upgrade steps, and compiles it against the present crates. The part `manual` of `.ci/run` also runs its tests |
 //! | flags, routes, exit codes, JSON fields | `interface/` lists them. `scripts/interface.py` uses the programs, and compares |
-//! | data directories, backups and archives | [`data`], `format_5` to `format_16`, `kafka_members`, `release_0_2_2` and `release_0_2_3` open `fixtures/`. Those of 0.1 are in `tests/library/upgrades`. `tests/extended/library/feeds` opens format 3, and `tool/tests/commands/feeds_restored.rs` format 4 |
+//! | data directories, backups and archives | [`data`], `format_5` to `format_17`, `kafka_members`, `release_0_2_2` and `release_0_2_3` open `fixtures/`. Those of 0.1 are in `tests/library/upgrades`. `tests/extended/library/feeds` opens format 3, and `tool/tests/commands/feeds_restored.rs` format 4 |
 //! | the last release's nodes and tool in one cluster with the present ones | `.ci/upgrade` builds the old programs, and runs `tool/tests/commands/upgrades/releases.rs` |
 //! | a rollback while a pin is set, with states on disk, feeds, jobs, sources, consumer groups, an archive, a mirror, loads and a shared port | `.ci/upgrade` also runs `scripts/test_upgrade.py` |
 //! | each kind of idempotency key, through old and new nodes, and an old subscriber | `.ci/upgrade` also runs `scripts/retries.py` |
@@ -51,6 +51,7 @@ mod format_13;
 mod format_14;
 mod format_15;
 mod format_16;
+mod format_17;
 mod kafka_members;
 mod release_0_2_2;
 mod release_0_2_3;
