@@ -4,6 +4,7 @@
 //! The command that a launcher prints for a restart lacks the subcommand: put it in before `node`.
 #![allow(missing_docs, unreachable_pub)]
 
+mod alarms;
 mod bank;
 mod counter;
 mod guide;
@@ -30,6 +31,7 @@ use std::process::{Command, ExitCode};
 type Main = fn() -> ExitCode;
 
 const SUBCOMMANDS: &[(&str, Main)] = &[
+    ("alarms", alarms::main),
     ("bank", bank::main),
     ("counter", counter::main),
     ("guide", guide::MAIN),

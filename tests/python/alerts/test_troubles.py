@@ -80,6 +80,7 @@ CELL_SECONDS = 40
 
 # The path and the body of a query, and of a command.
 REQUESTS = {
+    "alarms": {"query": ("/queries", "null"), "command": ("/commands", '"Nothing"')},
     "arithmetic": {"query": ("/", "x?"), "command": ("/", "x+=1")},
     "ledger": {
         "query": ("/queries", '"ann"'),
@@ -188,6 +189,9 @@ class Site:
 
     def poison(self):
         send(self.cluster, 1, "/commands?timeout_ms=1000", '{"account": "panic", "bytes": 8}')
+
+    def fail_timers(self):
+        self.cluster.write('{"Set": {"name": "panic", "count": 2, "ms": 0}}', "/commands")
 
     def damage_store(self):
         for _ in range(20):
@@ -303,6 +307,12 @@ TABLE = {
         program="ledger",
         flags=("--failed-records=park",),
         spares_others=False,
+    ),
+    "failed_timers": Row(
+        Site.fail_timers,
+        Named("failed_timers", "2 timers are set aside", IN_TROUBLE, True, CURRENT, Serves("only the timers wait")),
+        program="alarms",
+        size=1,
     ),
     # With other nodes, the damage would be repaired at once.
     "a_damaged_store": Row(
