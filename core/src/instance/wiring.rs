@@ -252,7 +252,7 @@ impl Foundation {
             stop: Box::new(move |reason| stop.set(reason)),
             stop_for_damage: Box::new(move |cause: String| damaged.set_for_damage(&cause)),
             release: Box::new(move || {
-                owner.upgrade().iter().for_each(|replica| drop(replica.release_machine()))
+                owner.upgrade().iter().for_each(|replica| replica.release_transaction())
             }),
         });
         Ok(())

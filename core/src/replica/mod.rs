@@ -549,8 +549,18 @@ impl Replica {
         runtime::blocking(move || applying.clear()).await;
     }
 
+    /// Makes the state machine give up its open transaction, for which a closing store waits.
+    pub(crate) fn release_transaction(&self) {
+        // In virtual time, a job needs the runtime, and a test that drops its cluster closes the store on the runtime's thread.
+        #[cfg(not(madsim))]
+        if runtime::is_virtual() && self.applying.machine.try_lock().is_ok() {
+            return self.applying.clear();
+        }
+        drop(self.release_machine());
+    }
+
     /// Queues the job that drops the state machine and the sessions.
-    pub(crate) fn release_machine(&self) -> oneshot::Receiver<()> {
+    fn release_machine(&self) -> oneshot::Receiver<()> {
         let (done, ended) = oneshot::channel();
         let applying = self.applying.clone();
         self.submit(move || {

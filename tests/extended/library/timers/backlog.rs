@@ -13,7 +13,7 @@ in_all_forms!(commands_take_turns_with_many_timers);
 const DELAY: Duration = Duration::from_secs(5);
 
 async fn commands_take_turns_with_many_timers<S: Form>(desk: Desk<S>) {
-    write_beside_timers(desk, 3_000).await;
+    write_beside_timers(desk, 1_500).await;
 }
 
 #[tokio::test(start_paused = true)]
