@@ -155,8 +155,8 @@ impl UntypedWaiter {
         let base = known.filter(|known| known.stamp == needed.stamp).map(|known| known.index).max();
         let read = base.map_or(Read::Linearizable, |index| Read::AtLeast(index.max(needed.index)));
         let answer = match self.ask(read, needed.stamp).await {
-            // The index may belong to a log that a restore has replaced.
-            Err(error) if base.is_some() && error.is_retryable() => {
+            // The node may have been cut off meanwhile, or the index may belong to a log that a restore has replaced.
+            Err(error) if error.is_retryable() => {
                 self.ask(Read::Linearizable, self.place.needed().stamp).await
             }
             answer => answer,
