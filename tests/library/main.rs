@@ -23,6 +23,7 @@ mod subscriptions;
 mod testing_cluster;
 mod topics;
 mod upgrades;
+mod waiting;
 
 #[path = "../rules/mod.rs"]
 mod rules;

@@ -12,6 +12,7 @@
 //! | replicas that share a state, or whose replies differ | [`account::Account`] |
 //! | a record that fails on some nodes | [`fragile::Fragile`] |
 //! | events for feeds, and commands with keys | [`shop::Shop`] |
+//! | events with keys, to wait for | [`queues::Queues`] |
 //! | a job, with its topic and its table | [`counts::Counts`], [`turnover::Turnover`] |
 //!
 //! A test defines a service itself only if the type is its subject. In `tests/library`, these are:
@@ -23,12 +24,14 @@
 //! | a snapshot format or a job that the plain check must judge | `check/correct.rs`, `check/groups.rs` |
 //! | a command that holds what its primary saw | `services/primary_backup.rs`, `services/timers.rs` |
 //! | the model against which a whole folder checks its results | `groups/service.rs`, `history/service.rs` |
+//! | a client that lacks some commands | `waiting/events.rs` |
 //! | a fixture, an example or the fuzzer | `upgrades/fixtures`, `clocks/mod.rs`, `strangers/extremes.rs` |
 
 pub mod account;
 pub mod counts;
 pub mod fragile;
 pub mod odd_state;
+pub mod queues;
 pub mod replacement;
 pub mod scripted;
 pub mod shop;

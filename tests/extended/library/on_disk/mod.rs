@@ -13,3 +13,4 @@ mod redb_limits;
 mod small_disk;
 mod sql;
 pub mod till;
+mod waiting;

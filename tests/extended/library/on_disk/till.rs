@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lovebird::settings::Config;
 use lovebird::store::Result;
-use lovebird::{Client, Context, DiskStateMachine, OnDisk, Read};
+use lovebird::{Client, Context, DiskStateMachine, Event, Events, OnDisk, Read};
 use lovebird_core::service::OfBuild;
 use lovebird_sqlite::rusqlite::{self, ffi};
 use lovebird_sqlite::{SqliteStore, Transaction, View};
@@ -49,6 +49,17 @@ pub enum Query {
     Fail,
 }
 
+/// The event of a sale. Its key is its amount.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Sale(pub u64);
+
+impl Event for Sale {
+    fn keys(&self) -> Vec<String> {
+        vec![self.0.to_string()]
+    }
+}
+
 fn second(context: &Context) -> i64 {
     context.time().duration_since(UNIX_EPOCH).unwrap().as_secs() as i64
 }
@@ -74,6 +85,7 @@ impl DiskStateMachine for Till {
     type Answer = Vec<u64>;
 
     const VERSION: u32 = 3;
+    const EVENTS: Events = Events::of::<Sale>();
 
     fn migrate(&self, transaction: &mut Transaction, version: u32) -> Result<()> {
         if version == 1 {
