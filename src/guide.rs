@@ -19,6 +19,7 @@ macro_rules! page {
     ($file:literal) => {
         concat!(
             "[first-service]: crate::guide::first_service\n",
+            "[waiting]: crate::guide::waiting\n",
             "[server]: crate::guide::server\n",
             "[testing]: crate::guide::testing\n",
             "[check]: crate::guide::check\n",
@@ -131,6 +132,8 @@ pub mod on_disk {}
 pub mod sqlite {}
 #[doc = page!("subscriptions.md")]
 pub mod subscriptions {}
+#[doc = page!("waiting.md")]
+pub mod waiting {}
 #[doc = page!("feeds.md")]
 pub mod feeds {}
 #[doc = page!("topics.md")]

@@ -11,9 +11,9 @@
 //! | [`mod@format`] | the data in the log, on the network and on disk: identities, records, entries, versions, the directory of the groups |
 //! | [`session`] | exactly-once commands: the rules and the table of sessions |
 //! | [`ports`] | interfaces to runtime, log, snapshots, metadata and network. A simulator replaces their implementations |
-//! | [`client`] | handles to propose commands, ask queries, subscribe to the log and operate a cluster |
+//! | [`client`] | handles to propose commands, ask queries, wait, subscribe to the log and operate a cluster |
 //! | `write` | the path of a command through a node: stream, queue, leader, log. The leader also writes wakes |
-//! | `read` | the path of a query through a node, subscriptions, and questions about the history |
+//! | `read` | the path of a query through a node, subscriptions, the keys of events, and questions about the history |
 //! | `replica` | the state machine, how far it has applied the log, and the interpreter of the log |
 //! | `peers` | the other nodes: their addresses, their cluster, their pulses, and the check for older copies of data directories |
 //! | [`history`] | replays of past states, and how much history a node keeps |
