@@ -194,7 +194,8 @@ bugs! {
     FeedAhead = "feed-ahead",
     /// A subscriber that has received the state misses the first record after that state (breaks promise 11).
     SkipBehindState = "skip-behind-state",
-    /// A poll for events does not look at those that came before it. A waiter sleeps on although its condition holds.
+    /// A poll for events does not look at those that came before it. A waiter sleeps on, and the reader of a key misses events
+    /// (breaks promise 11).
     PollMissesPast = "poll-misses-past",
 
     /// A node that was shut down leaves its files open. When the last handle of this node is dropped, the node writes to these files.

@@ -41,6 +41,8 @@ pub enum Invariant {
     /// Subscribers get every record once and in order. Each record is the same as the one that the replicas applied. Feeds keep
     /// their promises, too.
     Subscription,
+    /// A waiter is woken by each event of its key, or gets a temporary error.
+    Waiters,
     /// In the primary-backup model, the primary executes a request, and the replicas apply the resulting command. The state and context
     /// must be the same in both cases.
     Fence,
@@ -83,7 +85,7 @@ pub enum Invariant {
 
 impl Invariant {
     /// All invariants.
-    pub const ALL: [Invariant; 27] = [
+    pub const ALL: [Invariant; 28] = [
         Invariant::OneLeader,
         Invariant::VoteIsKept,
         Invariant::LogsMatch,
@@ -97,6 +99,7 @@ impl Invariant {
         Invariant::Linearizable,
         Invariant::ReadsNeverGoBack,
         Invariant::Subscription,
+        Invariant::Waiters,
         Invariant::Fence,
         Invariant::NoEarlyError,
         Invariant::Liveness,
@@ -129,6 +132,7 @@ impl Invariant {
             Invariant::Linearizable => "linearizable",
             Invariant::ReadsNeverGoBack => "reads never go back",
             Invariant::Subscription => "subscriptions have no gaps",
+            Invariant::Waiters => "no wake-up is lost",
             Invariant::Fence => "a primary's command meets its state",
             Invariant::NoEarlyError => "no error before the timeout",
             Invariant::Liveness => "serves when healed",

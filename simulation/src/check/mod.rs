@@ -21,6 +21,7 @@ pub(crate) mod layout;
 mod log_time;
 mod groups;
 mod history;
+mod waiters;
 mod feeds;
 mod room;
 mod shipped;

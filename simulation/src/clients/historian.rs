@@ -12,7 +12,7 @@ use lovebird_core::ports::transport::Read;
 
 use crate::check::{Checker, Invariant, ReceivedOutput};
 use crate::plan::Rng;
-use crate::service::{Answer, Query, Subject, encode, faults, nanos};
+use crate::service::{Answer, Query, StampEvent, Subject, encode, faults, nanos};
 
 /// Timeout for one answer or output.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -38,6 +38,8 @@ impl<S: Subject> Historian<S> {
             // Only the user's feeds know the type of the user's events.
             if self.rng.coin_flip() || faults::emits_user_events() {
                 self.read_around(index).await
+            } else if self.rng.once_in(3) {
+                self.follow_key(index + 1).await
             } else {
                 self.follow(index + 1).await
             }
@@ -86,6 +88,25 @@ impl<S: Subject> Historian<S> {
                 events: output.events,
             };
             self.checker.on_output(self.id, next, &received);
+        }
+    }
+
+    /// Follows the events of one key.
+    async fn follow_key(&mut self, mut next: u64) {
+        let key = StampEvent::class_of(self.rng.below(100));
+        let mut reader = self.client.events::<StampEvent>(next).of_key(&key);
+        for _ in 0..self.rng.below(REACH / 2) {
+            let emitted = match runtime::timeout(TIMEOUT, reader.next()).await {
+                Ok(Ok(emitted)) => emitted,
+                Ok(Err(SubscribeError::Purged { next, first })) => {
+                    return self.checker.on_past_not_kept(self.id, next, first);
+                }
+                Ok(Err(SubscribeError::Ended { cause: Cause::Refused, .. })) if self.may_lose_all => return,
+                Ok(Err(error)) => return self.violation(&error.to_string()),
+                Err(_) => return,
+            };
+            self.checker.on_events_of_key(self.id, &key, next, (emitted.index, emitted.events));
+            next = emitted.index + 1;
         }
     }
 

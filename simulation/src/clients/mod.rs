@@ -7,6 +7,7 @@ mod bad_requests;
 mod reads;
 mod subscribers;
 mod historian;
+mod waiter;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};

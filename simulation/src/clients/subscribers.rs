@@ -1,12 +1,12 @@
 //! Simulated subscribers. Each subscriber receives the records of the log in order. After a crash of a node or of the subscriber, the
-//! subscriber continues after the last record that it received. Beside each subscriber runs a [`Historian`].
+//! subscriber continues after the last record that it received. Beside each subscriber run a [`Historian`] and a [`Waiter`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use futures_util::future::join3;
+use futures_util::future::join4;
 use lovebird_core::client::subscription::{Event, Subscription};
 use lovebird_core::client::{Client, ClientOptions};
 use lovebird_core::error::SubscribeError;
@@ -18,6 +18,7 @@ use madsim::task::JoinHandle;
 
 use super::Handles;
 use super::historian::Historian;
+use super::waiter::Waiter;
 use crate::check::{Checker, Invariant, SubscriberRecord};
 use crate::cluster::address;
 use crate::plan::{Plan, Rng, Subscriber as SubscriberPlan};
@@ -83,10 +84,17 @@ impl Subscribers {
                     rng: Rng::new(seed, 1),
                     may_lose_all,
                 };
+                let waiter = Waiter::<S> {
+                    id,
+                    client: client.clone(),
+                    checker: checker.clone(),
+                    stop: catch_up.clone(),
+                    rng: Rng::new(seed, 2),
+                };
                 let neglecting = leave_unread(client.clone(), unread);
                 let subscriber =
                     Subscriber::<S> { id, client, checker, catch_up, rng, last_index, is_new, is_behind };
-                join3(subscriber.run(), historian.run(), neglecting).await;
+                join4(subscriber.run(), historian.run(), waiter.run(), neglecting).await;
             }));
         }
         Subscribers { catch_up, tasks }

@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::SystemTime;
 
 use lovebird_core::service::context::Context;
+use lovebird_core::service::event_type::Event;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -45,7 +46,7 @@ impl Stamp {
         (0..self.random % 3).map(move |number| self.random ^ number)
     }
 
-    pub(super) fn of(context: &Context) -> Stamp {
+    pub(crate) fn of(context: &Context) -> Stamp {
         Stamp {
             index: context.index(),
             term: context.term(),
@@ -65,6 +66,30 @@ impl fmt::Display for Stamp {
             f,
             "log index {index}, term {term}, log time {seconds}.{nanos:09}, random {random:016x}, version {version}"
         )
+    }
+}
+
+/// One of the [events](Stamp::events) of the wrapper. Its keys are its own number, one of a few classes, and [`StampEvent::ANY`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct StampEvent(pub(crate) u64);
+
+impl StampEvent {
+    pub(crate) const ANY: &str = "any";
+
+    /// The key that a fifth of all events have.
+    pub(crate) fn class_of(number: u64) -> String {
+        format!("class {}", number % 5)
+    }
+
+    pub(crate) fn has_key(self, key: &str) -> bool {
+        self.keys().iter().any(|own| own == key)
+    }
+}
+
+impl Event for StampEvent {
+    fn keys(&self) -> Vec<String> {
+        vec![self.0.to_string(), StampEvent::class_of(self.0), StampEvent::ANY.to_owned()]
     }
 }
 

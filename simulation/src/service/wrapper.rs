@@ -12,6 +12,7 @@ use lovebird::check::engine::diff::abridge;
 use lovebird_core::format::codec::Encoding;
 use lovebird_core::service::Model;
 use lovebird_core::service::context::Context;
+use lovebird_core::service::event_type::Events;
 use lovebird_core::service::outline::{Outline, recording_events};
 use lovebird_core::service::primary_backup::PrimaryBackup;
 use lovebird_core::service::state_machine::StateMachine;
@@ -21,8 +22,8 @@ use super::encoding::command_text;
 use super::panics::explaining;
 use super::snapshot::{IndexedSnapshot, check_readable};
 use super::{
-    Answer, Formatters, PreState, ProposalId, ProposalKind, Query, Stamp, TaggedCommand, decode_command,
-    encode, faults, nanos, panic_silently, version,
+    Answer, Formatters, PreState, ProposalId, ProposalKind, Query, Stamp, StampEvent, TaggedCommand,
+    decode_command, encode, faults, nanos, panic_silently, version,
 };
 use crate::check::{Checker, Invariant};
 use crate::workload::{AnswerOf, CheckInput, CommandOf, QueryOf, RecordInput, ReplyOf, WakeInput, Workload};
@@ -216,6 +217,7 @@ impl<W: Workload> StateMachine for Wrapper<W> {
     const TIMERS_SINCE: u32 = W::Machine::TIMERS_SINCE;
     const ENCODING: Encoding = W::Machine::ENCODING;
     const ENCODING_SINCE: u32 = W::Machine::ENCODING_SINCE;
+    const EVENTS: Events = Events::of::<StampEvent>();
 
     fn version_needed(command: &Self::Command) -> u32 {
         match command.mark {
