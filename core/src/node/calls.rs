@@ -81,15 +81,16 @@ impl Handler {
         }
         let source = &self.servers.source;
         let hub = source.hub.as_ref().ok_or_else(|| lacking(UNTYPED))?;
-        if poll.log == Some(self.instance.log_identity()) {
+        let origin = || self.instance.log_identity() ^ hub.run();
+        if poll.origin == Some(origin()) {
             let keys = poll.keys.as_deref().filter(|keys| keys.len() <= POLLED_KEYS_MAX);
             let news = hub.poll(source, poll.after, keys).await?;
-            return Ok((self.instance.log_identity(), news));
+            return Ok((origin(), news));
         }
         // The client takes this answer for the end of an outage, so it must prove a quorum.
         self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::refusal)?;
         let news = EventNews { index: hub.start(source), ..EventNews::default() };
-        Ok((self.instance.log_identity(), news))
+        Ok((origin(), news))
     }
 
     async fn binds_keys(&self, _: GroupId) -> TransportResult<()> {

@@ -38,6 +38,19 @@ async fn a_waiter_leaves_a_node_that_is_cut_off() {
     assert_eq!(woken(AFTER_A_FAULT, waiting).await, [1]);
 }
 
+/// With these timers, the node notices its isolation just when one poll has ended and the next has not begun.
+#[tokio::test(start_paused = true)]
+async fn a_failure_between_two_polls_reaches_the_waiter() {
+    let cluster = three_nodes::<Queues>(quick()).await;
+    let client = cluster.client_at("waiter", &ALL);
+    let waiting =
+        tokio::spawn(async move { client.wait("a", JobsOf("a".into()), |jobs| !jobs.is_empty()).await });
+    settle().await;
+    cluster.isolate(1);
+    cluster.client_at("writer", &[2, 3]).propose(push("a", 1)).await.unwrap();
+    assert_eq!(woken(AFTER_A_FAULT, waiting).await.answer, [1]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_waiter_leaves_a_node_that_dies_unless_it_belongs_to_that_node() {
     let mut cluster = three_nodes::<Queues>(steady()).await;
@@ -45,7 +58,7 @@ async fn a_waiter_leaves_a_node_that_dies_unless_it_belongs_to_that_node() {
     let own = wait_for_job(&cluster.node(1).client(), "a").await;
     cluster.kill(1).await;
     cluster.client_at("writer", &[2, 3]).propose(push("a", 1)).await.unwrap();
-    assert_eq!(woken(AFTER_A_FAULT, waiting).await, [1]);
+    assert_eq!(woken(PROMPTLY * 4, waiting).await, [1]);
     assert_eq!(cause_of_end(own).await, Cause::Closed);
 }
 

@@ -24,8 +24,8 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) struct Poller {
     board: Arc<Board>,
     nodes: Arc<Nodes>,
-    /// The log that the client follows. `None` at first, and after a failure.
-    log: Option<u64>,
+    /// See [`EventPoll::origin`]. `None` at first, and after a failure.
+    origin: Option<u64>,
     /// The board knows what has happened to its keys up to this record.
     index: u64,
     rechecked: Instant,
@@ -37,8 +37,8 @@ pub(super) struct Poller {
 
 impl Poller {
     pub(super) fn new(board: Arc<Board>, nodes: Arc<Nodes>) -> Self {
-        let (log, index, denials, unable, is_done) = Default::default();
-        Poller { board, nodes, log, index, rechecked: Instant::now(), denials, unable, is_done }
+        let (origin, index, denials, unable, is_done) = Default::default();
+        Poller { board, nodes, origin, index, rechecked: Instant::now(), denials, unable, is_done }
     }
 
     /// Polls until nobody waits.
@@ -50,17 +50,17 @@ impl Poller {
             let outcome = tokio::select! {
                 biased;
                 outcome = self.poll(&*node, keys) => outcome,
-                () = self.board.key_added.after(keys_added), if self.log.is_some() => continue,
+                () = self.board.key_added.after(keys_added), if self.origin.is_some() => continue,
             };
             match outcome {
-                Ok((log, news)) => self.take(log, &news),
+                Ok((origin, news)) => self.take(origin, &news),
                 Err(error) => {
                     crate::sometimes!("a poll for events fails, and the waiters go on at another node");
                     tracing::debug!(%error, "waiters go on at another node");
                     let error = self.judge(&node, &error);
                     self.board.fail(error);
                     // The node's state may have been wrong, so its log indexes prove nothing.
-                    self.log = None;
+                    self.origin = None;
                     self.nodes.try_next(turn);
                     runtime::sleep(RETRY_INTERVAL).await;
                 }
@@ -75,25 +75,25 @@ impl Poller {
         node: &dyn Endpoint,
         keys: Option<Vec<KeyHash>>,
     ) -> TransportResult<(u64, EventNews)> {
-        let Poller { nodes, log, index, .. } = self;
-        let poll = EventPoll { cluster: nodes.cluster.0, log: *log, after: *index, keys };
+        let Poller { nodes, origin, index, .. } = self;
+        let poll = EventPoll { cluster: nodes.cluster.0, origin: *origin, after: *index, keys };
         let call = calls::poll_events(node, nodes.group, poll);
-        match log {
-            // The identity of the log in the answer shows whether the node means the same group.
+        match origin {
+            // The origin in the answer shows whether the node means the same group.
             Some(_) => runtime::timeout(SILENCE_MAX, call).await.unwrap_or_else(|_| Err(no_answer())),
             None => nodes.open_timeout.limit(nodes.checked(node, call)).await,
         }
     }
 
-    fn take(&mut self, log: u64, news: &EventNews) {
-        if self.log.is_none() {
-            (self.log, self.index, self.rechecked) = (Some(log), news.index, Instant::now());
+    fn take(&mut self, origin: u64, news: &EventNews) {
+        if self.origin.is_none() {
+            (self.origin, self.index, self.rechecked) = (Some(origin), news.index, Instant::now());
             self.denials.clear();
             self.unable.clear();
             return self.board.begin_epoch();
         }
-        if self.log != Some(log) {
-            return self.log = None;
+        if self.origin != Some(origin) {
+            return self.origin = None;
         }
         if self.board.hear(news) {
             self.index = self.index.max(news.index);

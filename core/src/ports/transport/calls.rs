@@ -345,7 +345,7 @@ macro_rules! table_of_calls {
                 /// The version of the service, after all commands that were acknowledged before the call.
                 version_in_force(group: GroupId) -> Reply<u32>,
                     Propose, REPEATABLE, "version in force";
-                /// Waits up to two seconds for an event of the poll's keys. Also returns the identity of the log. A client passes over a
+                /// Waits up to two seconds for an event of the poll's keys. Also returns the origin for the next poll. A client passes over a
                 /// node that lacks this call.
                 poll_events(group: GroupId, poll: EventPoll) -> Reply<(u64, EventNews)>,
                     Subscribe, REPEATABLE, "poll events";

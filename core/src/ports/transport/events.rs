@@ -37,8 +37,9 @@ pub enum EventFilter {
 pub struct EventPoll {
     /// The hash of the name of the client's cluster.
     pub(crate) cluster: u64,
-    /// The identity of the log that `after` belongs to. Unless that is the node's log, the node catches up and answers at once.
-    pub(crate) log: Option<u64>,
+    /// Stands for the log that `after` belongs to, and for the node that has followed it without a failure. If the node's own origin is
+    /// another, it catches up and answers at once.
+    pub(crate) origin: Option<u64>,
     pub(crate) after: u64,
     /// `None` stands for all keys.
     pub(crate) keys: Option<Vec<KeyHash>>,

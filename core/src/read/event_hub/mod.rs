@@ -45,6 +45,8 @@ pub(crate) struct EventHub {
 struct State {
     /// `None` while no task follows the replica.
     recent: Option<RecentKeys>,
+    /// See [`EventHub::run`].
+    run: u64,
     /// The number of polls so far, from which each poll has its id.
     poll_count: u64,
     /// The polls that sleep. When a poll wakes, it gets the last record that was certainly of no concern to it.
@@ -76,7 +78,17 @@ impl State {
 
 impl EventHub {
     pub(crate) fn new(keys_of: KeysOfEvent, stop: Arc<Stop>) -> Self {
-        EventHub { keys_of, stop, state: Mutex::default() }
+        EventHub {
+            keys_of,
+            stop,
+            state: Mutex::new(State { run: runtime::random_u64(), ..State::default() }),
+        }
+    }
+
+    /// A number that differs between hubs, and changes each time that the hub's task ends. So a client also notices a failure that falls
+    /// between two of its polls.
+    pub(crate) fn run(&self) -> u64 {
+        lock(&self.state).run
     }
 
     /// Waits until one of `keys` may have had an event after the record `after`, but no longer than [`POLL_TIME`]. `None` stands for
@@ -136,7 +148,7 @@ impl EventHub {
                 error = hub.until_useless(&tap) => error,
             };
             let mut state = lock(&hub.state);
-            state.recent = None;
+            (state.recent, state.run) = (None, state.run.wrapping_add(1));
             for poll in std::mem::take(&mut state.sleeping).into_values() {
                 drop(poll.send(Err(error.clone())));
             }
