@@ -4,7 +4,7 @@ use futures_util::stream::{self, BoxStream};
 use lovebird::Read;
 use lovebird::embed::{NodeHandle, status};
 use lovebird::services::Proto;
-use lovebird::subscriptions::{Outputs, Position};
+use lovebird::subscriptions::{EventReader, Position};
 use tonic::{Request, Response, Status};
 
 use crate::pb::command::Kind;
@@ -45,16 +45,16 @@ impl Scheduler for Api {
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let position = request.get_ref().position.parse::<Position>().map_err(status)?;
-        let outputs = self.0.get()?.client().outputs_after(position);
-        Ok(Response::new(Box::pin(stream::try_unfold(outputs, next_change))))
+        let changes = self.0.get()?.client().events_after(position);
+        Ok(Response::new(Box::pin(stream::try_unfold(changes, next_change))))
     }
 }
 
-type Changes = Outputs<Fleet, Proto<Task>>;
+type Changes = EventReader<Fleet, Proto<Task>>;
 
-async fn next_change(mut outputs: Changes) -> Result<Option<(Tasks, Changes)>, Status> {
-    let output = outputs.next().await.map_err(status)?;
-    let tasks = output.events.into_iter().map(|Proto(task)| task).collect();
-    let position = outputs.position().expect("a record has arrived").to_string();
-    Ok(Some((Tasks { tasks, position }, outputs)))
+async fn next_change(mut changes: Changes) -> Result<Option<(Tasks, Changes)>, Status> {
+    let change = changes.next().await.map_err(status)?;
+    let tasks = change.events.into_iter().map(|Proto(task)| task).collect();
+    let position = changes.position().expect("a record has arrived").to_string();
+    Ok(Some((Tasks { tasks, position }, changes)))
 }
