@@ -46,7 +46,8 @@ use crate::Keyed;
 /// ```
 ///
 /// In each [`Encoding`](crate::Encoding), the value is a byte string with the encoded message. It can be a part of any
-/// serde type. For shards, implement [`Keyed`] for the message.
+/// serde type. For shards, implement [`Keyed`] for the message. For [`EVENTS`](crate::StateMachine::EVENTS), put it into a struct of your own with
+/// `#[serde(transparent)]`.
 ///
 /// The plain check, the simulator and the history show and compare the fields that the message's `Debug` shows. The
 /// JSON of `serve` has the encoded bytes, and so has a query on a command line: `b"\x08\x05"`.
