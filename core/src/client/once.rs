@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use sha2::{Digest, Sha256};
 
+use super::outcomes::decode_reply;
 use super::payload::Payload;
 use super::{Client, Committed, refused};
 use crate::error::{Cause, ProposeError};
@@ -14,8 +15,8 @@ use crate::format::once::Once;
 use crate::format::record::Number;
 use crate::ports::runtime::{self, Instant};
 use crate::service::Service;
-use crate::session::EXPIRY_MS_MAX;
 use crate::session::scope::KeyScope;
+use crate::session::{EXPIRY_MS_MAX, Kept};
 
 /// Identifies one command. While the group remembers the key, a retry gets the first reply and its log index. Another command under the
 /// same key gets [`ProposeError::KeyReused`].
@@ -162,6 +163,25 @@ impl fmt::Display for OnceKey {
 }
 
 impl<S: Service> Client<S> {
+    /// Reads the outcome that a replica has `kept` for a key. Without its command, only a key that is bound to a request shows a reuse.
+    pub(crate) fn kept_outcome(
+        &self,
+        key: &OnceKey,
+        kept: impl FnOnce(Number, Note) -> Kept,
+    ) -> Option<Result<Committed<S::Reply>, ProposeError>> {
+        let (number, note) = key.encode(self.core.shared.options.key_expiry, self.timeout).ok()?;
+        let number = match key.binding {
+            Binding::Request(request) => Once::bound(number, request),
+            Binding::Command | Binding::Nothing => number,
+        };
+        Some(match kept(number, Note::Key(note)) {
+            Kept::Nothing => return None,
+            Kept::Reply(index, reply) => decode_reply::<S>(index, &reply),
+            Kept::Index(index) => Err(ProposeError::ReplyGone { index: Some(index) }),
+            Kept::Batch(_) | Kept::OtherRequest => Err(ProposeError::KeyReused),
+        })
+    }
+
     /// Proposes a command under a key. It takes effect once, however often it is proposed, through whichever client and node.
     ///
     /// ```no_run

@@ -66,7 +66,7 @@ mod deletion;
 mod revival;
 mod survey;
 mod budgets;
-mod open_files;
+pub(crate) mod open_files;
 mod readiness;
 
 use std::collections::BTreeSet;

@@ -35,7 +35,7 @@ const AMPLE_LIMIT: u64 = 1 << 14;
 const ALARM_ELECTIONS: u32 = 10;
 
 /// The files that all stores together may have open under this limit.
-pub(super) fn budget(limit: u64) -> u64 {
+pub(crate) fn budget(limit: u64) -> u64 {
     limit.saturating_sub((limit / RESERVE_DIVISOR).max(RESERVE_MIN))
 }
 
@@ -73,6 +73,11 @@ impl Groups {
     /// The number of files that this node may open.
     pub(crate) fn file_limit(&self) -> Option<u64> {
         self.parts.config.file_limit
+    }
+
+    /// The files that this node's replicas need, once all that the directory places here have opened.
+    pub(crate) fn own_files(&self) -> u64 {
+        self.files_on(&self.local_directory(), self.disk())
     }
 
     /// Refuses a new name whose stores would not fit. The caller keeps the guard until it has created the name, so that this node's next

@@ -4,6 +4,7 @@ use std::fmt;
 
 use super::Service;
 use super::encoding::Values;
+use super::outline::Outline;
 use super::panics::contain;
 use crate::format::codec::{Bincode, CodecError, Data, cbor};
 
@@ -31,7 +32,10 @@ pub trait Event: Data {
 
 /// Names the type of a service's events: `const EVENTS: Events = Events::of::<LockEvent>();`
 #[derive(Clone, Copy)]
-pub struct Events(Option<fn(&[u8], bool) -> Result<Vec<String>, CodecError>>);
+pub struct Events(Option<Read>);
+
+/// Finds the keys of an encoded event, which may be self-describing. If it gets an outline, it also sets that.
+type Read = fn(&[u8], bool, Option<&mut Outline>) -> Result<Vec<String>, CodecError>;
 
 impl Events {
     /// The service may emit any type, and nobody can wait on it.
@@ -69,12 +73,24 @@ impl<S: Service> Values<S> {
 
     fn keys_of_event(event: &[u8]) -> Result<Vec<String>, CodecError> {
         let Events(Some(keys_of)) = S::EVENTS else { return Err(CodecError::new(UNTYPED.to_owned())) };
-        contain(|| keys_of(event, Self::DESCRIBES))
+        contain(|| keys_of(event, Self::DESCRIBES, None))
             .unwrap_or_else(|panic| Err(CodecError::new(format!("`Event::keys` panicked: {panic}"))))
+    }
+
+    /// For the plain check: an event as the type in `EVENTS` reads it, and its keys. A panic of the user's code passes through.
+    pub fn read_event(event: &[u8]) -> Result<(Outline, Vec<String>), CodecError> {
+        let Events(Some(keys_of)) = S::EVENTS else { return Err(CodecError::new(UNTYPED.to_owned())) };
+        let mut outline = Outline::Name("");
+        let keys = keys_of(event, Self::DESCRIBES, Some(&mut outline))?;
+        Ok((outline, keys))
     }
 }
 
-fn keys_of<E: Event>(event: &[u8], may_be_described: bool) -> Result<Vec<String>, CodecError> {
+fn keys_of<E: Event>(
+    event: &[u8],
+    may_be_described: bool,
+    outline: Option<&mut Outline>,
+) -> Result<Vec<String>, CodecError> {
     let decoded: Result<E, _> = match event.strip_prefix(&cbor::MARK).filter(|_| may_be_described) {
         // An array of bytes in bincode may begin like the mark.
         Some(marked) => cbor::decode(marked, false)
@@ -82,5 +98,9 @@ fn keys_of<E: Event>(event: &[u8], may_be_described: bool) -> Result<Vec<String>
             .or_else(|error| Bincode::decode_response(event).map_err(|_| error)),
         None => Bincode::decode_response(event),
     };
-    decoded.map(|event| event.keys())
+    let event = decoded?;
+    if let Some(outline) = outline {
+        *outline = Outline::of(&event);
+    }
+    Ok(event.keys())
 }

@@ -10,7 +10,7 @@ use super::{Outputs, Subscription};
 use crate::error::SubscribeError;
 use crate::format::codec::{CodecError, Data};
 use crate::format::position::Position;
-use crate::format::reply::replies;
+use crate::format::reply::{Reply, replies};
 use crate::ports::transport::events::{EventFilter, KeyHash};
 use crate::service::Service;
 use crate::service::encoding::Values;
@@ -46,6 +46,8 @@ pub struct EventReader<S, E> {
     quorum: Option<QuorumWatch>,
     /// The node sends too much if keys have the same hash, or if its build knows no keys. So the reader has the last word.
     is_wanted: Box<dyn Fn(&E) -> bool + Send + Sync>,
+    /// The same for a key that only the type in `EVENTS` knows.
+    declared_key: Option<String>,
     service: PhantomData<fn() -> S>,
 }
 
@@ -58,7 +60,13 @@ impl<S, E> std::fmt::Debug for EventReader<S, E> {
 impl<S: Service, E: Data> EventReader<S, E> {
     pub(in crate::client) fn new(reader: Reader) -> Self {
         let reader = reader.with_events(EventFilter::All);
-        EventReader { reader, quorum: None, is_wanted: Box::new(|_| true), service: PhantomData }
+        EventReader {
+            reader,
+            quorum: None,
+            is_wanted: Box::new(|_| true),
+            declared_key: None,
+            service: PhantomData,
+        }
     }
 
     /// Takes only the events that have this [key](Event::keys). If the service sets
@@ -70,6 +78,24 @@ impl<S: Service, E: Data> EventReader<S, E> {
     {
         let (reader, key) = (self.reader.with_events(EventFilter::OfKey(KeyHash::of(key))), key.to_owned());
         EventReader { reader, is_wanted: Box::new(move |event| event.keys().contains(&key)), ..self }
+    }
+
+    /// Like [`EventReader::of_key`], with the keys of the type in `EVENTS`. For the built-in server, whose `E` may be any JSON.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_declared_key(self, key: &str) -> Self {
+        let reader = self.reader.with_events(EventFilter::OfKey(KeyHash::of(key)));
+        EventReader { reader, declared_key: Some(key.to_owned()), ..self }
+    }
+
+    /// An event without known keys counts, so that its reader learns of the error.
+    fn has_declared_key(&self, event: &Reply) -> bool {
+        match (&self.declared_key, event, Values::<S>::KEYS_OF_EVENT) {
+            (Some(key), Reply::Reply(event), Some(keys_of)) => {
+                keys_of(event).map_or(true, |keys| keys.contains(key))
+            }
+            _ => true,
+        }
     }
 
     /// See [`Subscription::fail_without_quorum`].
@@ -92,7 +118,8 @@ impl<S: Service, E: Data> EventReader<S, E> {
                 let reason = "the node has sent a state instead".to_owned();
                 return Err(SubscribeError::Codec { index: self.reader.next, reason });
             };
-            let events: Result<Vec<E>, _> = replies(events).map(Values::<S>::decode_reply).collect();
+            let events = replies(events).filter(|event| self.has_declared_key(event));
+            let events: Result<Vec<E>, _> = events.map(Values::<S>::decode_reply).collect();
             let mut events =
                 events.map_err(|CodecError(reason, ..)| SubscribeError::Codec { index, reason })?;
             events.retain(&self.is_wanted);

@@ -46,6 +46,12 @@ impl<S: Service> Waiter<S> {
         Self::decode(&answer)
     }
 
+    /// Like [`Waiter::next`], but the next call of either method, or of [`Waiter::turn`], gets the same answer.
+    #[doc(hidden)]
+    pub async fn peek(&mut self) -> Result<Answered<S::Answer>, QueryError> {
+        Self::decode(&self.untyped.unused_answer().await?)
+    }
+
     /// Waits until `choose` makes something of the answer, and no other waiter of this key in this client has a [`Turn`]. Propose your
     /// command, and then drop the turn. If the command has lost a race, call this again.
     ///
