@@ -36,6 +36,7 @@ mod rng;
 mod sender;
 mod values;
 mod views;
+mod waiter;
 mod workload;
 
 pub use incident::{Incident, Need};
@@ -45,4 +46,5 @@ pub use reshaping::Reshaping;
 pub use rng::Rng;
 pub use sender::Sender;
 pub use views::{GroupView, Groups, Record, Step};
+pub use waiter::Waiter;
 pub use workload::Workload;

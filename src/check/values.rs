@@ -27,6 +27,7 @@ pub(super) fn types_of<S: Service>() -> Types {
         reply: outline::<S, S::Reply>,
         query: outline::<S, S::Query>,
         answer: outline::<S, S::Answer>,
+        events: S::EVENTS.is_typed().then_some(Values::<S>::read_event),
         state: |state| state,
         new_inputs: None,
     }
@@ -45,6 +46,7 @@ pub(super) fn types_of_job<S: StateMachine>() -> Types {
         reply: outline::<Job<S>, <Job<S> as Service>::Reply>,
         query: |bytes| outline::<Job<S>, <Job<S> as Service>::Query>(bytes).map(without_wrapper),
         answer: |bytes| outline::<Job<S>, <Job<S> as Service>::Answer>(bytes).map(without_wrapper),
+        events: None,
         state: |job| offline::machine_of::<S>(downcast::<Job<S>>(job)),
         new_inputs: Some(|job, command| offline::new_inputs(downcast::<Job<S>>(job), command)),
     }

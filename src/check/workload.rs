@@ -12,7 +12,7 @@ use lovebird_feeds::offline::name_of;
 use super::engine::{Declared, Definition, Family, LeaderTask, Proposal, Release, Types};
 use super::plain::{self, Settings};
 use super::values::{downcast, encode_query, types_of, types_of_job, types_of_job_on_disk};
-use super::{Failure, Groups, HasState, Incident, Need, Rng, Sender, Step, Summary};
+use super::{Failure, Groups, HasState, Incident, Need, Rng, Sender, Step, Summary, Waiter};
 use crate::feeds::{FIRST, Feed};
 use crate::jobs::{DiskJob, JobStore, JobVersion};
 use crate::shards::Group;
@@ -126,6 +126,23 @@ impl<S: HasState> Workload<S> {
         self.family().queries = Some(Arc::new(move |knowledge, _, rng| {
             let query = draw(&Sender::new(knowledge, rng.any()), rng);
             encode_query::<S>(&query, knowledge.version, is_job)
+        }));
+        self
+    }
+
+    /// Sets the function that draws a caller who waits. The plain check then fails if a record changes what such a caller waits for,
+    /// and emits no event with its key. Each waiter waits in all groups.
+    pub fn waiters(self, draw: impl Fn(&mut Rng) -> Waiter<S> + Send + Sync + 'static) -> Self {
+        self.waiters_with(move |_, rng| draw(rng))
+    }
+
+    /// Like [`Workload::waiters`], for waiters that need the log time, or an id from an earlier reply.
+    pub fn waiters_with(
+        mut self,
+        draw: impl Fn(&Sender<'_, S>, &mut Rng) -> Waiter<S> + Send + Sync + 'static,
+    ) -> Self {
+        self.family().waiters = Some(Arc::new(move |knowledge, _, rng| {
+            draw(&Sender::new(knowledge, rng.any()), rng).erase(knowledge.version)
         }));
         self
     }

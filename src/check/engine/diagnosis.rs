@@ -46,7 +46,7 @@ fn suspect_of(action: &Action) -> Suspect {
         Action::Apply(..) | Action::Switch(_) | Action::Reshape(..) | Action::Retire | Action::Compare => {
             Suspect::Chance
         }
-        Action::Query(_) | Action::QueryAll(_) => Suspect::Query,
+        Action::Query(_) | Action::QueryAll(_) | Action::Wait(_) => Suspect::Query,
         Action::Execute(..) => Suspect::Primary,
         Action::Disturb(Disturbance::Restart) => Suspect::Restart,
         Action::Disturb(Disturbance::CatchUp) => Suspect::CatchUp,

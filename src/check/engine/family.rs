@@ -19,7 +19,7 @@ use super::diff::abridge;
 use super::folders::scratch;
 use super::invariants::Invariant;
 use super::panics::catch;
-use super::{Finding, Kind, LeaderTask};
+use super::{Finding, Kind, LeaderTask, Watched};
 use crate::check::{Need, Rng};
 use crate::services::Model;
 use crate::shards::Group;
@@ -29,6 +29,8 @@ const EXCHANGES_MAX: usize = 64;
 
 /// Decodes a value.
 pub(super) type Decode = fn(&[u8]) -> Result<Outline, CodecError>;
+/// Decodes an event, and finds its keys.
+type ReadEvent = fn(&[u8]) -> Result<(Outline, Vec<String>), CodecError>;
 type NewInputs = fn(&dyn Any, &[u8]) -> Vec<Bytes>;
 type Make = Arc<dyn Fn(&Group) -> Erased + Send + Sync>;
 /// Also gets the number of groups, which a reshape changes.
@@ -59,6 +61,8 @@ pub struct Types {
     pub query: Decode,
     /// Decodes an answer.
     pub answer: Decode,
+    /// `None` if the service does not set `EVENTS`.
+    pub(in crate::check) events: Option<ReadEvent>,
     /// Finds the user's state in that of a replica.
     pub(in crate::check) state: fn(&dyn Any) -> &dyn Any,
     /// For a job: the inputs that this state takes from this command.
@@ -81,6 +85,7 @@ pub struct Family {
     pub(in crate::check) needed_commands: Option<DrawNeeded>,
     /// See [`Family::draw_query`].
     pub queries: Option<Draw<Vec<u8>>>,
+    pub(in crate::check) waiters: Option<Draw<Watched>>,
     /// The tasks that run on the leader of each group.
     pub leader_tasks: Vec<LeaderTask>,
     /// Whether each command goes to the group of its key.
@@ -181,6 +186,7 @@ impl Family {
             commands: None,
             needed_commands: None,
             queries: None,
+            waiters: None,
             leader_tasks: Vec::new(),
             has_keys: false,
             invariants: Vec::new(),
@@ -217,6 +223,11 @@ impl Family {
     /// `None` if the family has no queries.
     pub fn draw_query(&self, knowledge: Knowledge<'_>, rng: &mut Rng) -> Result<Option<Vec<u8>>, Finding> {
         self.draw("query", &self.queries, knowledge, rng)
+    }
+
+    /// `None` if the family has no waiters.
+    pub fn draw_waiter(&self, knowledge: Knowledge<'_>, rng: &mut Rng) -> Result<Option<Watched>, Finding> {
+        self.draw("waiter", &self.waiters, knowledge, rng)
     }
 
     fn draw<T>(

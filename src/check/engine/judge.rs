@@ -19,6 +19,7 @@ use super::invariants::{Invariant, Restore};
 use super::panics::catch;
 use super::replica::Replica;
 use super::timers::{DueWakes, different_timers};
+use super::waiters::{Waiters, Watched};
 use super::{Disturbance, Family, Finding, Kind, Logged, Look, states};
 use crate::shards::Group;
 use crate::status::Versions;
@@ -38,6 +39,8 @@ pub enum Action {
     Query(Bytes),
     /// All replicas answer a query.
     QueryAll(Bytes),
+    /// A caller begins to wait on the reference.
+    Wait(Watched),
     /// One replica restores a snapshot.
     Disturb(Disturbance),
     /// A reshape turns the groups into those of this family, and the replicas go on as the one with this number.
@@ -66,6 +69,7 @@ pub struct Judge {
     pub(super) next_wake: Option<u64>,
     /// The variants of the queries whose answers are not deterministic.
     pub(super) varying_queries: BTreeSet<&'static str>,
+    pub(super) waiters: Waiters,
     /// See [`Judge::shown_log`].
     pub(super) hidden_records: usize,
     /// The family, the group and the seed with which the log has begun. A reshape or a restore changes them.
@@ -100,6 +104,7 @@ impl Judge {
             history: Vec::new(),
             due_wakes: DueWakes::default(),
             varying_queries: BTreeSet::new(),
+            waiters: Waiters::default(),
             hidden_records: 0,
             beginning: (family, group, origin),
             log: Vec::new(),
@@ -178,6 +183,7 @@ impl Judge {
             }
             Action::Query(query) => self.query(&query, false),
             Action::QueryAll(query) => self.query(&query, true),
+            Action::Wait(watched) => self.add_waiter(watched),
             Action::Disturb(disturbance) => self.disturb(disturbance),
             Action::Reshape(family, number) => self.reshape(&family, number),
             Action::Compare => self.compare(),
@@ -211,17 +217,19 @@ impl Judge {
             follow(&self.reference, old, logged)?;
         }
         if *content == Content::Skipped {
-            return Ok(());
+            return self.check_waiters();
         }
 
         self.watch_timers(*content == Content::Wake)?;
-        self.check_invariants()
+        self.check_invariants()?;
+        self.check_waiters()
     }
 
     fn switch(&mut self, versions: Versions) -> Result<(), Finding> {
         if versions.service > self.common_version() {
             self.retire()?;
         }
+        self.dismiss_waiters();
         for replica in [&mut self.reference, &mut self.twin].into_iter().chain(&mut self.old) {
             replica.switch(versions)?;
         }

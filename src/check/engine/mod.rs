@@ -7,6 +7,7 @@
 //! | `invariants` | calls the invariants, also on restored replicas |
 //! | `replica`, `folders` | calls the user's code, and words its failures; the folders of stores |
 //! | `leader`, `queries`, `disturbances`, `timers` | the judge's checks of proposals, queries, snapshots and timers |
+//! | `waiters` | checks the type of events, and that a change of an answer has its event |
 //! | `reshape` | takes a workload, and a judge's replicas, through a reshape |
 //! | `states`, `diff` | whether two states differ, and where |
 //! | `diagnosis` | finds the cause of a difference, by experiments |
@@ -29,6 +30,7 @@ mod replica;
 mod reshape;
 mod states;
 mod timers;
+mod waiters;
 
 use std::time::{Duration, SystemTime};
 
@@ -41,6 +43,8 @@ pub use judge::{Action, Judge};
 pub use leader::Build;
 pub use leader_task::LeaderTask;
 pub use states::different_rows;
+pub(super) use waiters::IsMet;
+pub use waiters::Watched;
 
 pub(super) fn time_of(nanos: u64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_nanos(nanos)

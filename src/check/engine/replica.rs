@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use lovebird_core::format::identity::ClusterId;
 use lovebird_core::format::reply::{Reply, replies};
 use lovebird_core::service::detached::{Captured, Content, Detached, Outputs, Place, Saved, StateOutline};
@@ -119,11 +120,18 @@ impl Replica {
     }
 
     pub(super) fn answer(&self, query: &[u8]) -> Result<Outline, Finding> {
+        self.encoded_answer(query).map(|(outline, _)| outline)
+    }
+
+    /// Also returns the answer's bytes.
+    pub(super) fn encoded_answer(&self, query: &[u8]) -> Result<(Outline, Bytes), Finding> {
         let unfit = |reason| {
             self.failure(Kind::Encoding, "A query or its answer cannot be encoded and decoded", reason)
         };
         match catch(|| self.detached.query(query)) {
-            Ok(Reply::Reply(answer)) => decoded(self.family.types.answer, &answer).map_err(unfit),
+            Ok(Reply::Reply(answer)) => {
+                Ok((decoded(self.family.types.answer, &answer).map_err(unfit)?, answer))
+            }
             Ok(Reply::Undecodable(reason)) => Err(unfit(reason)),
             Err(reason) => Err(self.failure(Kind::Query, "`query` fails", reason)),
         }

@@ -176,6 +176,7 @@ impl Judge {
         self.twin = self.twin.child(family, number)?;
         self.old = None;
         self.stale = None;
+        self.dismiss_waiters();
         if self.reference.keys.is_some_and(|keys| !keys.keeps_the_rest()) {
             self.hidden_records = self.log().len();
         }

@@ -105,7 +105,10 @@ impl<'a> World<'a> {
         match step {
             Move::Command => self.send_command(seed, rng, false)?,
             Move::Skip => self.send_command(seed, rng, true)?,
-            Move::Query => self.send_query(rng)?,
+            Move::Query => {
+                self.send_query(rng)?;
+                self.send_waiter(rng)?;
+            }
             Move::Pass(nanos) => self.pass(nanos, rng)?,
             Move::Deliver => self.deliver_some(rng)?,
             Move::Settle => self.settle()?,
@@ -221,6 +224,13 @@ impl<'a> World<'a> {
         };
         self.story.push(Line::Query { group, query: query.clone() });
         self.act(group, ask(query))
+    }
+
+    /// Only the workload knows to which group a query belongs. In the others, its answer never changes.
+    fn send_waiter(&mut self, rng: &mut Rng) -> Result<(), Finding> {
+        let Some(family) = self.choose_family(rng, |family| family.waiters.is_some()) else { return Ok(()) };
+        let Some(watched) = family.draw_waiter(self.knowledge(family), rng)? else { return Ok(()) };
+        self.groups_of(&family.name).try_for_each(|group| self.act(group, Action::Wait(watched.clone())))
     }
 
     /// Disturbs one group of each family.

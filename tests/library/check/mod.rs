@@ -7,5 +7,6 @@ mod leader_tasks;
 mod reports;
 mod reshaping;
 mod restored;
+mod waiters;
 
 use lovebird_tests::check::{fails, passes};
