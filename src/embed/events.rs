@@ -29,7 +29,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// A group without a quorum is reported after this time, and then again and again.
-const QUORUM_WAIT: Duration = Duration::from_secs(4);
+pub(crate) const QUORUM_WAIT: Duration = Duration::from_secs(4);
 
 /// The reply waits this long for its first message, so that an error there can still set the status.
 const FIRST_WAIT: Duration = Duration::from_millis(500);
@@ -57,8 +57,8 @@ pub(crate) struct Log<S> {
 /// The URL parameters that say where a stream begins.
 #[derive(Deserialize)]
 pub(crate) struct Beginning {
-    from: Option<String>,
-    after: Option<String>,
+    pub(crate) from: Option<String>,
+    pub(crate) after: Option<String>,
 }
 
 /// The parts of the id at which the stream begins. A client that reconnects repeats its first URL, so its header counts first.
@@ -84,6 +84,24 @@ pub(crate) fn starts(
     }
 }
 
+/// What one log's part of an id says.
+pub(crate) enum Start {
+    After(Position),
+    At(u64),
+    Oldest,
+}
+
+impl Start {
+    pub(crate) fn of(part: &str) -> Result<Start, Failure> {
+        match (part.parse::<Position>(), part.parse::<u64>()) {
+            (Ok(position), _) => Ok(Start::After(position)),
+            (_, Ok(index)) => Ok(Start::At(index.saturating_add(1))),
+            _ if part.is_empty() => Ok(Start::Oldest),
+            _ => Err(invalid_id()),
+        }
+    }
+}
+
 fn invalid_id() -> Failure {
     Failure::invalid("invalid Last-Event-ID or after: expected the id of a message from the same groups")
 }
@@ -92,17 +110,20 @@ impl<S: Service> Log<S> {
     /// The records after `start`, each as `show` returns it. Also returns the log's part of the first id.
     pub(crate) async fn open<E: Data, T: Serialize>(
         self,
-        mut start: String,
+        start: String,
         show: impl FnMut(Output<S, E>) -> Option<T> + Send + 'static,
     ) -> Result<(Records, String), Failure> {
-        if start == "now" {
-            let backlog = self.client.backlog(0, true).await;
-            start = backlog
-                .map_err(|reason| Failure::new(StatusCode::SERVICE_UNAVAILABLE, reason))?
-                .end
-                .to_string();
-        }
+        let start = self.resolve(start).await?;
         Ok((self.records(&start, show)?, start))
+    }
+
+    /// Replaces the start `now` with the last log index.
+    pub(crate) async fn resolve(&self, start: String) -> Result<String, Failure> {
+        if start != "now" {
+            return Ok(start);
+        }
+        let backlog = self.client.backlog(0, true).await;
+        Ok(backlog.map_err(|reason| Failure::new(StatusCode::SERVICE_UNAVAILABLE, reason))?.end.to_string())
     }
 
     fn records<E: Data, T: Serialize>(
@@ -111,11 +132,10 @@ impl<S: Service> Log<S> {
         show: impl FnMut(Output<S, E>) -> Option<T> + Send + 'static,
     ) -> Result<Records, Failure> {
         let Log { client, group, place, reports_outages } = self;
-        let outputs = match (start.parse::<Position>(), start.parse::<u64>()) {
-            (Ok(position), _) => client.outputs_after::<E>(position),
-            (_, Ok(index)) => client.outputs(index.saturating_add(1)),
-            _ if start.is_empty() => client.outputs(1),
-            _ => return Err(invalid_id()),
+        let outputs = match Start::of(start)? {
+            Start::After(position) => client.outputs_after::<E>(position),
+            Start::At(index) => client.outputs(index),
+            Start::Oldest => client.outputs(1),
         };
         let watched = move |outputs: Outputs<S, E>| match reports_outages {
             true => outputs.fail_without_quorum(QUORUM_WAIT),

@@ -130,6 +130,10 @@ impl Failure {
 
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
+        // This is how a wait ends when its time is over.
+        if self.status == StatusCode::NO_CONTENT {
+            return self.status.into_response();
+        }
         let denies_effect =
             self.status == StatusCode::SERVICE_UNAVAILABLE || self.body["outcome"] == "not-committed";
         let of_one_attempt =

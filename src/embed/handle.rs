@@ -37,6 +37,8 @@ pub(super) struct Start {
     pub(super) security: lovebird_transport::Security,
     #[cfg(feature = "axum")]
     pub(super) trusted_origins: Vec<String>,
+    #[cfg(any(feature = "axum", feature = "serve"))]
+    pub(super) interruptions: super::wait::Interruptions,
     /// The node waits for its cluster while this lives.
     wanted: Mutex<Option<Arc<()>>>,
     /// Whether the node joins automatically, and has not [arrived](arrival) yet.
@@ -93,6 +95,8 @@ impl Start {
             security: settings.security(),
             #[cfg(feature = "axum")]
             trusted_origins: settings.trusted_origins().to_vec(),
+            #[cfg(any(feature = "axum", feature = "serve"))]
+            interruptions: Default::default(),
             is_joining: settings.joins_automatically().into(),
             outcome: settings
                 .start(Arc::downgrade(&wanted))

@@ -7,6 +7,7 @@
 //! | serve an axum router and the node on one port, with TLS | `NodeHandle::serve` | `axum` |
 //! | turn an error into an HTTP response | `Failure` | `axum` |
 //! | let callers follow the log over HTTP | `Watch` | `axum` |
+//! | let callers wait for an answer or for a job | `Wait` | `axum` |
 //! | write JSON as one line of a stream | [`json_line`] | |
 //! | put the node on the port of a tonic server, or of any other | `SharedPort` | `shared-port` |
 //! | turn an error into a gRPC status | `status` | `shared-port` |
@@ -46,6 +47,10 @@ mod status;
 pub(crate) mod failure;
 #[cfg(any(feature = "axum", feature = "serve"))]
 pub(crate) mod events;
+#[cfg(any(feature = "axum", feature = "serve"))]
+pub(crate) mod parameters;
+#[cfg(any(feature = "axum", feature = "serve"))]
+pub(crate) mod wait;
 #[cfg(feature = "axum")]
 mod watch;
 #[cfg(feature = "axum")]
@@ -66,5 +71,7 @@ pub use run::RunError;
 pub use signal::stop_signal;
 #[cfg(feature = "shared-port")]
 pub use status::status;
+#[cfg(feature = "axum")]
+pub use wait::Wait;
 #[cfg(feature = "axum")]
 pub use watch::Watch;

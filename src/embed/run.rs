@@ -119,6 +119,10 @@ fn run<'a>(
             ended = serving.clone() => ended,
         };
 
+        // Callers who wait can go to another node at once, and need no grace.
+        #[cfg(any(feature = "axum", feature = "serve"))]
+        start.interruptions.note_stop();
+
         // A successor must reach this node, so on a shared port the handover comes before the server's signal.
         if let Some(node) = start.node().ok().filter(|_| start.shares_port) {
             beside(&serving, node.become_follower()).await;

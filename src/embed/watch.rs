@@ -2,17 +2,15 @@
 
 use std::convert::Infallible;
 
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{FromRequestParts, Query};
+use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
 use futures_util::stream::{self, StreamExt};
-use lovebird_input::names;
 use serde::Serialize;
 
-use super::events::{self, Beginning, Item, Log, Records};
-use super::{Failure, NodeHandle};
+use super::events::{self, Item, Log, Records};
+use super::{Failure, NodeHandle, parameters};
 use crate::subscriptions::Output;
 use crate::{Client, Data, Service};
 
@@ -55,7 +53,8 @@ impl Watch {
         show: impl FnMut(Output<S, E>) -> Option<T> + Send + 'static,
     ) -> Response {
         let opened: Result<Response, Failure> = async {
-            let start = events::starts(beginning(&self.uri)?, &self.headers, 1, "now")?.remove(0);
+            let beginning = parameters::read(&self.uri, &["from", "after"])?;
+            let start = events::starts(beginning, &self.headers, 1, "now")?.remove(0);
             let log = Log { client, group: None, place: 0, reports_outages: true };
             let (records, id) = log.open(start, show).await?;
             events::respond(until_outage(records), vec![id], Box::new(())).await
@@ -63,19 +62,6 @@ impl Watch {
         .await;
         events::finish(opened, &self.headers)
     }
-}
-
-/// The route may have further parameters, which only the program knows. So this refuses just a name that looks like one of its own.
-fn beginning(uri: &Uri) -> Result<Beginning, Failure> {
-    const KNOWN: [&str; 2] = ["from", "after"];
-    let invalid = |rejection: QueryRejection| Failure::invalid(rejection.body_text());
-    let Query(given) = Query::<Vec<(String, String)>>::try_from_uri(uri).map_err(invalid)?;
-    if let Some((name, _)) =
-        given.iter().find(|(name, _)| KNOWN.iter().any(|known| names::is_slip(name, known)))
-    {
-        return Err(Failure::invalid(names::unknown_parameter(name, KNOWN)));
-    }
-    Query::try_from_uri(uri).map(|Query(beginning)| beginning).map_err(invalid)
 }
 
 fn events_of<S: Service, E>(output: Output<S, E>) -> Option<Vec<E>> {

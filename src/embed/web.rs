@@ -35,7 +35,7 @@ impl<S> NodeHandle<S> {
         let port = self.start.port.clone().unwrap_or_default();
         let server = WebServer::new(
             listener,
-            routes,
+            routes.layer(axum::Extension(self.interruptions())),
             port,
             self.start.security.clone(),
             self.start.trusted_origins.clone(),

@@ -8,7 +8,7 @@ use lovebird_core::ports::access::{Authorizer, Rejection};
 use lovebird_transport::web_pages::WebPages;
 
 use super::listener::Visitor;
-use super::{Failure, origins, parameters};
+use super::{Failure, origins, parameters, wait};
 use crate::security::{Action, Caller, CallerRole, Denied, Target, Tenants};
 
 #[derive(Clone)]
@@ -68,7 +68,7 @@ impl Access {
             ("/status", _) => Action::Status,
             ("/metrics", _) => Action::Monitor,
             (_, "/events") => Action::Subscribe,
-            (_, "/queries") => Action::Query,
+            (_, "/queries" | wait::QUERIES) => Action::Query,
             (_, "/commands") if method == Method::POST => Action::Propose,
             _ if self.query_paths.contains(&path) || matches!(*method, Method::GET | Method::HEAD) => {
                 Action::Query
@@ -80,6 +80,10 @@ impl Access {
 
     pub(super) fn judge(&self, caller: &Caller, method: &Method, path: &str) -> Result<(), Denied> {
         let (service, action) = self.target_of(method, path);
+        // Whether a command is proposed tells something about the answer to its query.
+        if method == Method::POST && path.ends_with(wait::COMMANDS) {
+            self.permit(caller, Action::Query, service)?;
+        }
         self.permit(caller, action, service)
     }
 
@@ -104,6 +108,43 @@ impl Access {
             Some(_) if self.has_open_routes && service == self.service => Ok(()),
             Some(tenants) => tenants.check(caller, action, Target::Service(service)),
             None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[test]
+    fn a_wait_needs_the_right_to_query_and_its_command_the_right_to_propose() {
+        for (rights, expected) in [
+            (&[Action::Query][..], [true, false]),
+            (&[Action::Propose], [false, false]),
+            (&[Action::Query, Action::Propose], [true, true]),
+        ] {
+            let access = Access {
+                rules: Arc::new(|_, action| {
+                    rights.contains(action).then_some(()).ok_or_else(|| Denied::new("no"))
+                }),
+                tenants: None,
+                pages: WebPages::new(Ipv4Addr::LOCALHOST.into(), Vec::new()),
+                service: "tasks".to_owned(),
+                is_hidden: false,
+                has_open_routes: false,
+                mounts: vec![("/services/points".to_owned(), "points".to_owned())],
+                query_paths: Vec::new(),
+                probe_paths: Vec::new(),
+                document_path: None,
+            };
+            for below in ["", "/services/points"] {
+                let is_allowed =
+                    |path| access.judge(&Caller::default(), &Method::POST, &[below, path].concat()).is_ok();
+                assert_eq!([wait::QUERIES, wait::COMMANDS].map(is_allowed), expected);
+            }
         }
     }
 }

@@ -195,8 +195,24 @@ impl<S: Service> App<S> {
         call: &Call,
         query: S::Query,
     ) -> Result<(Option<u32>, Answered<S::Answer>), Failure> {
-        let group = self.choose(call, (self.routing().query_key)(&query, self.routing().count))?;
-        self.query_in(call, group, query).await
+        self.query_in(call, self.group_of_query(call, &query)?, query).await
+    }
+
+    pub(super) fn shard_key_of<'a>(&self, query: &'a S::Query) -> Option<&'a [u8]> {
+        (self.routing().query_key)(query, self.routing().count)
+    }
+
+    pub(super) fn group_of_query(&self, call: &Call, query: &S::Query) -> Result<Option<u32>, Failure> {
+        self.choose(call, self.shard_key_of(query))
+    }
+
+    /// In the server's own routes, the parameter `group` overrides the key of a query.
+    pub(super) fn group_of_standard_query(
+        &self,
+        call: &Call,
+        query: &S::Query,
+    ) -> Result<Option<u32>, Failure> {
+        self.choose(call, self.shard_key_of(query).filter(|_| call.group.is_none()))
     }
 
     pub(super) async fn query_in(

@@ -16,12 +16,13 @@ use serde_json::Value;
 
 use super::{Failure, body, json, parameters};
 use crate::clients::{Key, NAME_BYTES_MAX};
+use crate::embed::parameters::timeout;
+use crate::embed::wait::WAIT_MS_DEFAULT;
 use crate::{OnceKey, Read};
 
 pub(super) const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 pub(super) const TIMEOUT_MS_DEFAULT: u64 = 5000;
-pub(super) const TIMEOUT_MS_MAX: u64 = crate::limits::TIMEOUT_MAX.as_millis() as u64;
 
 /// The usual names for JSON with one value in each line.
 const LINES_TYPES: [&str; 5] = [
@@ -218,7 +219,25 @@ impl Call {
         Ok(Some(BatchKey::new(text, self.scope, request.as_bytes(), keeps_replies)))
     }
 
-    fn of(request: Request) -> BoxFuture<'static, Result<Call, Failure>> {
+    /// Also returns how long the request waits. The call itself has the default timeout, for each query and each command.
+    pub(super) async fn of_wait(request: Request) -> Result<(Call, Duration), Failure> {
+        let mut call = Call::of(request, WAIT_MS_DEFAULT).await?;
+        let time = std::mem::replace(&mut call.timeout, Duration::from_millis(TIMEOUT_MS_DEFAULT));
+        call.deadline = call.deadline.max(Instant::now() + call.timeout);
+        Ok((call, time))
+    }
+
+    /// The same call, with its whole timeout from now on.
+    pub(super) fn renewed(&self) -> Call {
+        Call { deadline: Instant::now() + self.timeout, ..self.clone() }
+    }
+
+    /// Frees the call's share of the memory for requests. Only a small body may do without.
+    pub(super) fn without_booking(self) -> Call {
+        Call { body: Bytes::copy_from_slice(&self.body), ..self }
+    }
+
+    fn of(request: Request, default_ms: u64) -> BoxFuture<'static, Result<Call, Failure>> {
         Box::pin(async move {
             let parameters = parameters::check_undeclared(request.uri(), request.extensions())
                 .and_then(|()| parameters::read::<Common>(request.uri()));
@@ -231,18 +250,13 @@ impl Call {
             let has_lines = has_lines(request.headers());
             let body = body::read(request).await?;
             let parameters = parameters?;
-            let timeout_ms = parameters.timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT);
-            if !(1..=TIMEOUT_MS_MAX).contains(&timeout_ms) {
-                return Err(Failure::invalid(format!(
-                    "invalid timeout_ms {timeout_ms}: expected 1 to {TIMEOUT_MS_MAX}"
-                )));
-            }
+            let timeout = timeout(parameters.timeout_ms.unwrap_or(default_ms))?;
             let group = parameters.group.map(|group| group.to_string()).or(parameters.key.clone());
             Ok(Call {
                 body,
                 scope,
-                timeout: Duration::from_millis(timeout_ms),
-                deadline: Instant::now() + Duration::from_millis(timeout_ms),
+                timeout,
+                deadline: Instant::now() + timeout,
                 read: parameters.read().map_err(Failure::invalid)?,
                 key: key.map_err(|expected| {
                     Failure::invalid(format!("invalid Idempotency-Key: expected {expected}"))
@@ -262,7 +276,7 @@ impl<S: Send + Sync> FromRequest<S> for Call {
     type Rejection = Failure;
 
     fn from_request(request: Request, _: &S) -> impl Future<Output = Result<Call, Failure>> + Send {
-        Call::of(request)
+        Call::of(request, TIMEOUT_MS_DEFAULT)
     }
 }
 

@@ -1,9 +1,10 @@
 //! `GET /events`: each record with its reply and its events, as [server-sent events](crate::embed::events).
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::extract::State;
 use axum::http::HeaderMap;
+use axum::http::request::Parts;
 use axum::response::Response;
 use futures_util::future::try_join_all;
 use futures_util::stream::{self, StreamExt};
@@ -14,7 +15,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use super::changes::Shown;
-use super::{App, Call, Failure, Parameters};
+use super::{App, Call, Failure, Parameters, events_of_key, wait};
 use crate::embed::events::{Beginning, Item, Log, Records, finish, no_quorum, respond, starts};
 use crate::status::Health;
 use crate::subscriptions::Output;
@@ -40,7 +41,7 @@ impl<'de> Deserialize<'de> for Untyped {
 }
 
 #[derive(Serialize)]
-struct Message<C, R, E> {
+pub(super) struct Message<C, R, E> {
     index: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<u32>,
@@ -50,13 +51,72 @@ struct Message<C, R, E> {
     events: Vec<Shown<E>>,
 }
 
+impl<C, R, E> Message<C, R, E> {
+    pub(super) fn new(index: u64, group: Option<u32>, time: SystemTime, events: Vec<E>) -> Self {
+        let time_ms = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        Message {
+            index,
+            group,
+            time_ms,
+            command: None,
+            reply: None,
+            events: events.into_iter().map(Shown).collect(),
+        }
+    }
+}
+
+#[derive(Deserialize)]
+pub(super) struct Wanted {
+    from: Option<String>,
+    after: Option<String>,
+    event_key: Option<String>,
+}
+
 pub(super) async fn stream<S: Service, E: Data>(
     State(app): State<App<S>>,
-    Parameters(beginning): Parameters<Beginning>,
-    headers: HeaderMap,
+    Parameters(Wanted { from, after, event_key }): Parameters<Wanted>,
+    head: Parts,
     call: Call,
 ) -> Response {
-    finish(open::<S, E>(&app, beginning, &headers, &call).await, &headers)
+    let beginning = Beginning { from, after };
+    let opened = match event_key {
+        None => open::<S, E>(&app, beginning, &head.headers, &call).await,
+        Some(key) if const { S::EVENTS.is_typed() } => {
+            open_key::<S, E>(&app, beginning, &head, &call, &key).await
+        }
+        Some(_) => Err(wait::without_keys()),
+    };
+    finish(opened, &head.headers)
+}
+
+fn groups<S: Service>(app: &App<S>, call: &Call) -> Result<Vec<Option<u32>>, Failure> {
+    Ok(match app.routing().count {
+        count @ 1..=GROUPS_MAX if call.group.is_none() && call.group_key.is_none() => {
+            (0..count).map(Some).collect()
+        }
+        _ => vec![app.choose(call, None)?],
+    })
+}
+
+async fn open_key<S: Service, E: Data>(
+    app: &App<S>,
+    beginning: Beginning,
+    head: &Parts,
+    call: &Call,
+    key: &str,
+) -> Result<Response, Failure> {
+    let groups = groups(app, call)?;
+    let starts = starts(beginning, &head.headers, groups.len(), "now")?;
+    wait::check_size(wait::head_bytes(&head.uri, &head.headers) + call.body().len())?;
+    let interruptions = wait::take_seat(&head.extensions)?;
+    let opened = groups.into_iter().zip(starts).enumerate().map(|(place, (group, start))| async move {
+        let log =
+            Log { client: app.client_of(call, group).await?, group, place, reports_outages: group.is_some() };
+        events_of_key::open::<S, E>(log, start, key).await
+    });
+    let (records, id): (Vec<_>, _) = try_join_all(opened).await?.into_iter().unzip();
+    let records = events_of_key::until_interrupted(stream::select_all(records).boxed(), interruptions);
+    respond(records, id, Box::new(())).await
 }
 
 async fn open<S: Service, E: Data>(
@@ -65,12 +125,7 @@ async fn open<S: Service, E: Data>(
     headers: &HeaderMap,
     call: &Call,
 ) -> Result<Response, Failure> {
-    let groups: Vec<_> = match app.routing().count {
-        count @ 1..=GROUPS_MAX if call.group.is_none() && call.group_key.is_none() => {
-            (0..count).map(Some).collect()
-        }
-        _ => vec![app.choose(call, None)?],
-    };
+    let groups = groups(app, call)?;
     let starts = starts(beginning, headers, groups.len(), "")?;
     let permit = app.place_for_stream()?;
     let opened = groups.into_iter().zip(starts).enumerate().map(|(place, (group, start))| async move {
@@ -78,9 +133,7 @@ async fn open<S: Service, E: Data>(
         let log =
             Log { client: app.client_of(call, group).await?, group, place, reports_outages: group.is_some() };
         let show = move |Output { index, time, command, reply, events, .. }: Output<S, E>| {
-            let time_ms = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-            let events = events.into_iter().map(Shown).collect();
-            Some(Message { index, group, time_ms, command, reply, events })
+            Some(Message { command, reply, ..Message::new(index, group, time, events) })
         };
         log.open(start, show).await
     });

@@ -13,6 +13,7 @@ use lovebird_core::ports::runtime::{self, Instant};
 use tokio::sync::Mutex;
 
 use super::Failure;
+use super::stay::Stay;
 use crate::embed::failure::Skipped;
 
 /// The pause after a skip is this many times as long as its request has taken.
@@ -71,9 +72,10 @@ impl Turns {
         Turns(Mutex::new(Instant::now()))
     }
 
-    /// Runs the handler of a request on the connection with these strikes.
+    /// Runs the handler of a request on the connection with these strikes. A request that waits for an event gives up its turn.
     pub(super) async fn run(
         &self,
+        stay: &Stay,
         strikes: &Strikes,
         intent: Intent,
         handler: impl Future<Output = Response>,
@@ -93,7 +95,7 @@ impl Turns {
             };
             turn = Some((taken, Instant::now()));
         }
-        let response = handler.await;
+        let response = stay.release_when_seated(&mut turn, handler).await;
         strikes.note(&response);
         if let Some((mut pause_ends, begun)) = turn.filter(|_| has_skip(&response)) {
             let now = Instant::now();
@@ -117,6 +119,12 @@ mod tests {
     use super::*;
     use crate::ProposeError;
     use crate::clients::Cause;
+    use crate::serve::places::Places;
+    use crate::serve::refusals::Refusals;
+
+    fn stay() -> std::sync::Arc<Stay> {
+        Stay::on(Places::new(1, Refusals::default()).try_take().expect("the place is free"))
+    }
 
     fn skipped() -> Response {
         Failure::from(ProposeError::NotCommitted { reason: String::new(), cause: Cause::Skipped })
@@ -126,7 +134,7 @@ mod tests {
     async fn failed_twice(turns: &Turns) -> Strikes {
         let strikes = Strikes::default();
         for is_slowed in [false, true] {
-            turns.run(&strikes, Intent::Write, async { skipped() }).await;
+            turns.run(&stay(), &strikes, Intent::Write, async { skipped() }).await;
             assert_eq!(strikes.are_too_many(), is_slowed);
         }
         strikes
@@ -146,7 +154,7 @@ mod tests {
                         runtime::sleep(Duration::from_millis(100)).await;
                         skipped()
                     };
-                    turns.run(&strikes, Intent::Write, handler).await;
+                    turns.run(&stay(), &strikes, Intent::Write, handler).await;
                 }
             }))
             .await;
@@ -160,7 +168,11 @@ mod tests {
         let failing = failed_twice(&turns).await;
         let other = Strikes::default();
         let status = async |strikes: &Strikes, intent: Intent| {
-            turns.run(strikes, intent, async { StatusCode::OK.into_response() }).await.status().as_u16()
+            turns
+                .run(&stay(), strikes, intent, async { StatusCode::OK.into_response() })
+                .await
+                .status()
+                .as_u16()
         };
         let held = turns.0.lock().await;
         assert_eq!(status(&other, Intent::Write).await, 200);

@@ -86,6 +86,9 @@ pub(super) struct NodeFlags {
     /// Maximum number of open HTTP connections. A further client replaces an idle connection, or waits.
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = value_parser!(u16).range(1..))]
     pub(super) http_connections: u16,
+    /// Maximum number of further HTTP connections that wait for an event. The limit on open files may allow fewer.
+    #[arg(long, value_name = "N", default_value_t = 16_384)]
+    pub(super) http_waiters: u32,
     /// Name of the cluster. It must be the same on all nodes.
     #[arg(long, value_name = "NAME", required = false)]
     cluster: String,

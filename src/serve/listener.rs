@@ -23,6 +23,7 @@ use tokio::time::{Instant, Sleep, sleep};
 use super::failing_connections::Strikes;
 use super::places::{Place, Places};
 use super::refusals::Refusals;
+use super::stay::Stay;
 use super::usage::Usage;
 use crate::Tls;
 use crate::security::Caller;
@@ -53,6 +54,7 @@ pub(super) struct Visitor {
     pub(super) usage: Arc<Usage>,
     pub(super) strikes: Arc<Strikes>,
     pub(super) places: Arc<Places>,
+    pub(super) stay: Arc<Stay>,
     address: SocketAddr,
     refusals: Refusals,
 }
@@ -188,10 +190,11 @@ impl Arrival {
             usage: place.usage.clone(),
             strikes: Arc::default(),
             places: place.places.clone(),
+            stay: Stay::on(place),
             address,
             refusals: door.refusals.clone(),
         };
-        (Connection { stream: greeted.into_socket(), visitor, idle, _place: place }, address)
+        (Connection { stream: greeted.into_socket(), visitor, idle }, address)
     }
 }
 
@@ -222,12 +225,17 @@ impl serve::Listener for Listener {
     }
 }
 
-/// A client connection. It holds its place until it is dropped.
+/// A client connection. It holds its place or its seat until it is dropped.
 pub(super) struct Connection {
     stream: Box<dyn Socket>,
     visitor: Visitor,
     idle: Pin<Box<Sleep>>,
-    _place: Place,
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.visitor.stay.end();
+    }
 }
 
 impl Connection {
@@ -305,11 +313,12 @@ mod tests {
             usage: place.usage.clone(),
             strikes: Arc::default(),
             places: place.places.clone(),
+            stay: Stay::on(place),
             address: SocketAddr::from(([127, 0, 0, 1], 1)),
             refusals: Refusals::default(),
         };
         let idle = Box::pin(sleep(IDLE_MAX));
-        (Connection { stream: Box::new(server), visitor, idle, _place: place }, client)
+        (Connection { stream: Box::new(server), visitor, idle }, client)
     }
 
     async fn survives_an_hour_of_silence(connection: &mut Connection) -> bool {

@@ -34,6 +34,8 @@ mod signals;
 mod output;
 mod listener;
 mod places;
+mod seats;
+mod stay;
 mod crowd;
 mod refusals;
 mod removal;
@@ -48,9 +50,11 @@ mod app;
 mod json;
 mod parameters;
 mod routes;
+mod wait;
 mod batch;
 mod mounts;
 mod events;
+mod events_of_key;
 mod changes;
 #[cfg(feature = "schemas")]
 mod openapi;
@@ -88,6 +92,7 @@ use mounts::{Declared, Mount};
 #[cfg(feature = "schemas")]
 pub use openapi::Described;
 pub use parameters::Parameters;
+pub use wait::Wait;
 #[doc(no_inline)]
 pub use {axum, clap};
 
@@ -296,7 +301,7 @@ impl<S: Service> Server<S> {
         Server { routes: self.routes.merge(routes), ..self }
     }
 
-    /// Leaves out `/commands`, `/batch`, `/queries` and `/events`, and the service's own Kafka topics. Rust clients can still reach the
+    /// Leaves out `/commands`, `/batch`, `/queries`, their routes that wait, `/events`, and the service's own Kafka topics. Rust clients can still reach the
     /// service, unless the rules for [tenants](Server::tenants) deny that. Those rules judge your routes as uses of this service.
     pub fn only_own_routes(self) -> Self {
         Server { is_hidden: true, ..self }

@@ -18,6 +18,7 @@ use super::app::Common;
 use super::body::Bodies;
 use super::flags::NodeFlags;
 use super::listener::{Listener, Visitor};
+use super::seats::Seats;
 use super::signals::{reload_on_hangup, shutdown_signal, survive_other_signals};
 use super::{App, Outcome, Server, batch, removal, routes};
 use crate::embed::{Metrics, Probes, RunError};
@@ -127,7 +128,9 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
     #[cfg(feature = "schemas")]
     let (router, access) = super::openapi::publish(document, router, access);
     let bodies = Bodies::new(body_bytes, held_bytes, &node.access().account_apart());
-    let router = routes::guarded(router, batches, access, bodies);
+    let (waiters, places) = (flags.http_waiters as usize, flags.http_connections.into());
+    let seats = Seats::start(node.access(), waiters, places, handle.interruptions());
+    let router = routes::guarded(router, batches, access, bodies, seats);
     Ok(handle
         .run(stop_request, |closing| serve(listener, router, closing))
         .await

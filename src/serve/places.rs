@@ -57,13 +57,23 @@ impl Places {
     }
 
     pub(super) fn try_take(self: &Arc<Self>) -> Option<Place> {
-        Some(self.occupy(self.free.clone().try_acquire_owned().ok()?))
+        Some(self.occupy(self.free.clone().try_acquire_owned().ok()?, Usage::new()))
     }
 
     /// Callers get their places in the order of their arrival.
     pub(super) async fn take(self: &Arc<Self>) -> Place {
-        if let Some(place) = self.try_take() {
-            return place;
+        let permit = self.permit().await;
+        self.occupy(permit, Usage::new())
+    }
+
+    /// Like [`Places::take`], for a connection that is open already.
+    pub(super) async fn take_for(self: &Arc<Self>, usage: Arc<Usage>) -> Place {
+        self.occupy(self.permit().await, usage)
+    }
+
+    async fn permit(&self) -> OwnedSemaphorePermit {
+        if let Ok(permit) = self.free.clone().try_acquire_owned() {
+            return permit;
         }
         self.waiting.fetch_add(1, Ordering::Relaxed);
         let _waiting = Waiting(self);
@@ -74,13 +84,12 @@ impl Places {
                 self.refusals.count(Rejection::Connections, text);
             }
             if let Ok(permit) = timeout(SEARCH_INTERVAL, &mut turn).await {
-                return self.occupy(permit.expect("the semaphore is never closed"));
+                return permit.expect("the semaphore is never closed");
             }
         }
     }
 
-    fn occupy(self: &Arc<Self>, permit: OwnedSemaphorePermit) -> Place {
-        let usage = Usage::new();
+    fn occupy(self: &Arc<Self>, permit: OwnedSemaphorePermit, usage: Arc<Usage>) -> Place {
         lock(&self.taken).push(usage.clone());
         Place { usage, places: self.clone(), _permit: permit }
     }

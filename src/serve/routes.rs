@@ -1,5 +1,6 @@
 //! The routes for commands and queries, and what all routes have in common.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use axum::Router;
@@ -9,13 +10,15 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, post};
+use lovebird_core::ports::access::Rejection;
 
 use super::access::Access;
 use super::body::Bodies;
 use super::call::IDEMPOTENCY_KEY;
 use super::failing_connections::{Intent, Turns};
 use super::listener::Visitor;
-use super::{App, Call, Failure, json};
+use super::seats::Seats;
+use super::{App, Call, Failure, json, wait};
 use crate::Service;
 use crate::embed::failure::{OfOneAttempt, Rejected};
 use crate::security::Action;
@@ -25,6 +28,7 @@ pub(super) fn all<S: Service>(own: Router<App<S>>, events: MethodRouter<App<S>>)
         .route("/commands", post(command))
         .route("/queries", post(query))
         .route("/events", events)
+        .merge(wait::routes(""))
         .merge(own)
 }
 
@@ -37,6 +41,7 @@ pub(super) fn guarded(
     batches: Vec<(String, MethodRouter)>,
     access: Access,
     bodies: Bodies,
+    seats: Arc<Seats>,
 ) -> Router {
     // A path that the program has opened to readers or to probes must not let them write.
     let is_opened = |path: &str| access.query_paths.contains(&path) || access.probe_paths.contains(&path);
@@ -46,7 +51,7 @@ pub(super) fn guarded(
     let paths = match access.is_hidden {
         true => "beside its own routes, this server has GET /status, /metrics, /health and /ready",
         false => {
-            "beside its own routes, this server has POST /commands, /batch and /queries, and GET /events, /status, /metrics, /health and /ready"
+            "beside its own routes, this server has POST /commands, /commands:wait, /batch, /queries and /queries:wait, and GET /events, /status, /metrics, /health and /ready"
         }
     };
     let body_bytes = bodies.bytes_max;
@@ -57,26 +62,34 @@ pub(super) fn guarded(
         let open = visitor.usage.open_request();
         let checked = access.check(&visitor, &mut request);
         request.extensions_mut().insert(bodies.clone());
+        request.extensions_mut().insert(seats.clone());
         let turns = turns.clone();
         let intent = Intent::of(&request);
         let is_query = access.target_of(request.method(), request.uri().path()).1 == Action::Query;
         let may_be_retry = intent == Intent::Write && request.headers().contains_key(IDEMPOTENCY_KEY);
         async move {
-            let places = &visitor.places;
+            let Visitor { places, stay, strikes, usage, .. } = &visitor;
+            stay.return_to_place(places, usage).await;
             let crowd = if is_query { &places.queries } else { &places.commands };
             let write = (intent == Intent::Write)
                 .then(|| crowd.admit(request.uri().path(), places.are_awaited()))
                 .transpose();
             let mut response = match checked.and(write) {
-                Ok(_write) => {
-                    turns
-                        .run(&visitor.strikes, intent, next.run(request.map(|body| open.receive(body))))
-                        .await
+                Ok(mut write) => {
+                    let handler = pin!(next.run(request.map(|body| open.receive(body))));
+                    let in_turn = pin!(turns.run(stay, strikes, intent, handler));
+                    stay.release_when_seated(&mut write, in_turn).await
                 }
                 Err(refusal) => refusal.into_response(),
             };
+            // Others need the place of a caller whom the port has no room for, and the seat of one who must go to another node.
+            let mut must_close = match stay.is_seated() {
+                true => response.status() == StatusCode::SERVICE_UNAVAILABLE,
+                false => visitor.caller.is_err() || places.are_awaited(),
+            };
             if let Some(Rejected { reason, text }) = response.extensions_mut().remove() {
                 visitor.count_refusal(reason, &text);
+                must_close |= reason == Rejection::Connections;
             }
             // A leader's queue lasts for less than a second.
             if response.status() == StatusCode::SERVICE_UNAVAILABLE {
@@ -91,7 +104,7 @@ pub(super) fn guarded(
             }
             if response.status() == StatusCode::SWITCHING_PROTOCOLS {
                 visitor.usage.keep_busy();
-            } else if visitor.caller.is_err() || visitor.places.are_awaited() {
+            } else if must_close {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             response.map(|body| open.respond(body))
@@ -128,8 +141,7 @@ pub(super) async fn propose<S: Service>(
 
 pub(super) async fn query<S: Service>(State(app): State<App<S>>, call: Call) -> Result<Response, Failure> {
     let query = json::read(call.body())?;
-    let key = (app.routing().query_key)(&query, app.routing().count);
-    let group = app.choose(&call, key.filter(|_| call.group.is_none()))?;
+    let group = app.group_of_standard_query(&call, &query)?;
     let (group, done) = app.query_in(&call, group, query).await?;
     success(group, done.index, "answer", serde_json::to_string(&done.answer))
 }
@@ -142,7 +154,7 @@ pub(super) fn answer(value: &impl serde::Serialize) -> Result<Response, Failure>
     Ok(([(CONTENT_TYPE, "application/json")], json).into_response())
 }
 
-fn success(
+pub(super) fn success(
     group: Option<u32>,
     index: u64,
     field: &str,

@@ -13,6 +13,7 @@ mod groups;
 mod history;
 mod jobs;
 mod kafka;
+mod long_polls;
 mod members;
 mod monitoring;
 mod replication;

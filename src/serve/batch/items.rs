@@ -71,44 +71,9 @@ impl<'a> Items<'a> {
         failure.with("line", self.line_and_column(self.ranges[place].start).0)
     }
 
-    /// A hash of all items. It is the same for an array and for lines, with any spaces, any escapes and any order of an object's
-    /// fields. The items must be valid JSON. Stored keys depend on this hash, so never change it.
+    /// A [hash](digest_of) of all items. It is the same for an array and for lines.
     pub(super) fn digest(&self) -> u64 {
-        let mut hash = FNV_BASIS;
-        // For each open object: the hash of what came before it, and the sum of its fields' hashes. `None` for an array.
-        let mut open: Vec<Option<(u64, u64)>> = Vec::new();
-        for range in &self.ranges {
-            let mut rest = &self.body[range.clone()];
-            while !rest.is_empty() {
-                let token;
-                (token, rest) = rest.split_at(token_length(rest));
-                hash = match (token[0], open.last_mut()) {
-                    (byte, _) if byte.is_ascii_whitespace() => hash,
-                    (b'"', _) if token.contains(&b'\\') => {
-                        fnv(hash, respelled(token).as_deref().unwrap_or(token))
-                    }
-                    (b'{', _) => {
-                        open.push(Some((hash, 0)));
-                        FNV_BASIS
-                    }
-                    (b'[', _) => {
-                        open.push(None);
-                        fnv(hash, token)
-                    }
-                    (b',', Some(Some((_, sum)))) => {
-                        *sum = sum.wrapping_add(mix(hash));
-                        FNV_BASIS
-                    }
-                    (b'}' | b']', _) => match open.pop().flatten() {
-                        Some((before, sum)) => fnv(before, &sum.wrapping_add(mix(hash)).to_le_bytes()),
-                        None => fnv(hash, token),
-                    },
-                    _ => fnv(hash, token),
-                };
-            }
-            hash = fnv(hash, b"\n");
-        }
-        hash
+        digest_of(self.ranges.iter().map(|range| &self.body[range.clone()]))
     }
 
     fn split_lines(&mut self) -> Result<(), Failure> {
@@ -213,6 +178,45 @@ fn token_length(json: &[u8]) -> usize {
 /// A JSON string with only those escapes that JSON requires.
 fn respelled(string: &[u8]) -> Option<Vec<u8>> {
     serde_json::to_vec(&serde_json::from_slice::<String>(string).ok()?).ok()
+}
+
+/// A hash of values that are valid JSON. It is the same with any spaces, any escapes and any order of an object's fields. Stored keys
+/// depend on this hash, so never change it.
+pub(in crate::serve) fn digest_of<'a>(values: impl IntoIterator<Item = &'a [u8]>) -> u64 {
+    let mut hash = FNV_BASIS;
+    // For each open object: the hash of what came before it, and the sum of its fields' hashes. `None` for an array.
+    let mut open: Vec<Option<(u64, u64)>> = Vec::new();
+    for mut rest in values {
+        while !rest.is_empty() {
+            let token;
+            (token, rest) = rest.split_at(token_length(rest));
+            hash = match (token[0], open.last_mut()) {
+                (byte, _) if byte.is_ascii_whitespace() => hash,
+                (b'"', _) if token.contains(&b'\\') => {
+                    fnv(hash, respelled(token).as_deref().unwrap_or(token))
+                }
+                (b'{', _) => {
+                    open.push(Some((hash, 0)));
+                    FNV_BASIS
+                }
+                (b'[', _) => {
+                    open.push(None);
+                    fnv(hash, token)
+                }
+                (b',', Some(Some((_, sum)))) => {
+                    *sum = sum.wrapping_add(mix(hash));
+                    FNV_BASIS
+                }
+                (b'}' | b']', _) => match open.pop().flatten() {
+                    Some((before, sum)) => fnv(before, &sum.wrapping_add(mix(hash)).to_le_bytes()),
+                    None => fnv(hash, token),
+                },
+                _ => fnv(hash, token),
+            };
+        }
+        hash = fnv(hash, b"\n");
+    }
+    hash
 }
 
 const FNV_BASIS: u64 = 0xcbf2_9ce4_8422_2325;

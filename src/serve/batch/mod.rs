@@ -19,8 +19,8 @@ use super::{App, Call, Failure, Parameters};
 use crate::{Client, Committed, ProposeError, Service};
 use answer::Answer;
 pub use import::Imported;
-pub(super) use items::ITEMS_MAX;
 use items::Items;
+pub(super) use items::{ITEMS_MAX, digest_of};
 
 /// The route's path, below that of its service.
 pub(super) const PATH: &str = "/batch";

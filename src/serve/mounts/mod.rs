@@ -7,7 +7,7 @@ use axum::Router;
 use axum::routing::{MethodRouter, get, post};
 
 use super::app::{Common, Routing};
-use super::{App, Server, batch, events, routes};
+use super::{App, Server, batch, events, routes, wait};
 use crate::tables::{AnyTable, Table};
 use crate::topics::Topic;
 use crate::{Data, Keyed, Service, StateMachine};
@@ -36,6 +36,9 @@ pub(super) struct Mount {
     service: &'static str,
     #[cfg(feature = "schemas")]
     pub(super) kind: Kind,
+    /// Whether the name's events have keys.
+    #[cfg(feature = "schemas")]
+    pub(super) has_waits: bool,
     /// `None` unless the program has described the routes.
     #[cfg(feature = "schemas")]
     pub(super) types: Option<super::openapi::Types>,
@@ -97,12 +100,13 @@ impl Mount {
         Routing::keyed(self.name.clone(), count)
     }
 
-    /// `/commands`, `/queries` and `/events`.
+    /// `/commands`, `/queries`, their routes that wait, and `/events`.
     fn standard_routes<G: Service, E: Data>(&self) -> Router<App<G>> {
         Router::new()
             .route(&self.below("commands"), post(routes::command))
             .route(&self.below("queries"), post(routes::query))
             .route(&self.below("events"), get(events::stream::<G, E>))
+            .merge(wait::routes(&self.path))
     }
 }
 
@@ -151,7 +155,7 @@ impl<S: Service> Server<S> {
         })
     }
 
-    fn mount<G>(mut self, kind: Kind, name: &str, build: Build) -> Self {
+    fn mount<G: Service>(mut self, kind: Kind, name: &str, build: Build) -> Self {
         let path = format!("/{}s/{name}", kind.noun());
         self.mounts.retain(|earlier| earlier.path != path);
         self.mounts.push(Mount {
@@ -161,6 +165,8 @@ impl<S: Service> Server<S> {
             service: std::any::type_name::<G>(),
             #[cfg(feature = "schemas")]
             kind,
+            #[cfg(feature = "schemas")]
+            has_waits: G::EVENTS.is_typed(),
             #[cfg(feature = "schemas")]
             types: None,
         });

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::components::{Components, component_name};
-use super::shared::{self, FAILURE, or_null, parameter, reference, uint32, uint64};
+use super::shared::{self, CONDITION, FAILURE, or_null, parameter, reference, uint32, uint64};
 use super::types::{Describe, Types, content, json_in_text};
 use crate::serve::batch::{self, ITEMS_MAX};
 use crate::serve::mounts::{Kind, Mount};
+use crate::serve::wait;
 
 const COMMON_ERRORS: [u16; 7] = [400, 403, 410, 413, 415, 500, 503];
 const WRITE_ERRORS: [u16; 2] = [422, 504];
@@ -37,7 +38,7 @@ impl Document {
 
     pub(super) fn add_mount(&mut self, mount: &Mount) {
         let tag = component_name(&format!("{}_{}", mount.kind.noun(), mount.name));
-        let types = mount.types.unwrap_or(Types::UNKNOWN);
+        let types = Types { has_waits: mount.has_waits, ..mount.types.unwrap_or(Types::UNKNOWN) };
         let mut routes = Routes { document: self, path: &mount.path, tag, types, is_keyed: true };
         match mount.kind {
             Kind::Service => routes.service(),
@@ -78,7 +79,34 @@ impl Routes<'_> {
             .parameters(self.group_parameters())
             .body(self.describe(self.types.query_body));
         self.add("post", "/queries", "query", query);
+        if self.types.has_waits {
+            self.waits();
+        }
         self.events();
+    }
+
+    fn waits(&mut self) {
+        let condition = reference("schemas", CONDITION);
+        let event_key = json!({ "type": "string", "description": "The server asks again after each event with this key." });
+        let query = self.schema_of_body(self.types.query_body);
+        let mut fields = json!({ "event_key": event_key, "query": query, "until": condition });
+
+        let answer = self.describe(self.types.answer);
+        let tag = json!({ "type": "string", "description": "Stands for this answer in `changed_from`." });
+        let awaited =
+            self.name("Awaited", in_group(json!({ "index": uint64(), "answer": answer, "tag": tag })));
+        let query = Operation::new("Waits until the answer to a query meets a condition.", content(awaited))
+            .parameters(self.group_parameters())
+            .waiting(self.name("QueryWait", object(fields.clone())));
+        self.add("post", wait::QUERIES, "wait", query);
+
+        fields["command"] = self.schema_of_body(self.types.proposal_body);
+        let mut request = object(fields);
+        request["properties"]["until_reply"] = condition;
+        let summary = "Proposes a command once the answer to a query meets `until`. If its reply does not meet `until_reply`, waits \
+                       again. It takes only a plain idempotency key.";
+        let command = self.write(summary).waiting(self.name("CommandWait", request));
+        self.add("post", wait::COMMANDS, "propose_when", command);
     }
 
     fn topic(&mut self) {
@@ -131,7 +159,7 @@ impl Routes<'_> {
         failure["properties"]["results"] = results;
         let failure = content(self.name("BatchFailure", failure));
 
-        let item = self.describe(self.types.proposal_body)["content"]["application/json"]["schema"].take();
+        let item = self.schema_of_body(self.types.proposal_body);
         let items = json!({ "type": "array", "items": item, "maxItems": ITEMS_MAX });
         let lines =
             "The body may also have one item in each line, with the content type `application/x-ndjson`.";
@@ -176,6 +204,7 @@ impl Routes<'_> {
         let subscribe =
             Operation::new("Streams the log, without an end.", json!({ "text/event-stream": stream }))
                 .parameters(&["from", "after", "Last-Event-ID"])
+                .parameters(if self.types.has_waits { &["event_key"] } else { &[] })
                 .parameters(self.group_parameters());
         self.add("get", "/events", "subscribe", subscribe);
     }
@@ -195,6 +224,10 @@ impl Routes<'_> {
 
     fn describe(&mut self, describe: Describe) -> Value {
         describe(&mut self.document.components)
+    }
+
+    fn schema_of_body(&mut self, body: Describe) -> Value {
+        self.describe(body)["content"]["application/json"]["schema"].take()
     }
 
     /// Makes a component of a schema, and refers to it.
@@ -236,6 +269,14 @@ impl Operation {
             self.0["responses"][&status] = reference("responses", &status);
         }
         self
+    }
+
+    /// Makes this an operation that waits, with a body of this schema.
+    fn waiting(mut self, request: Value) -> Operation {
+        self.0["parameters"][0] = reference("parameters", "wait_timeout_ms");
+        self.0["responses"]["204"] =
+            json!({ "description": "The time is over, and the condition is not met." });
+        self.body(json!({ "required": true, "content": content(request) }))
     }
 
     fn body(mut self, body: Value) -> Operation {

@@ -3,11 +3,14 @@
 use serde_json::{Value, json};
 
 use super::types::content;
-use crate::serve::call::{TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX};
+use crate::embed::parameters::TIMEOUT_MS_MAX;
+use crate::embed::wait::WAIT_MS_DEFAULT;
+use crate::serve::call::TIMEOUT_MS_DEFAULT;
 use crate::serve::mounts::PAGE_ROWS_MAX;
 
 /// No Rust type has a dot in its name.
 pub(super) const FAILURE: &str = "lovebird.Failure";
+pub(super) const CONDITION: &str = "lovebird.Condition";
 
 const ERRORS: [(u16, &str); 10] = [
     (400, "The request is invalid, or the leader has rejected it."),
@@ -26,7 +29,7 @@ const ERRORS: [(u16, &str); 10] = [
 ];
 
 pub(super) fn components() -> Value {
-    json!({ "parameters": parameters(), "responses": errors(), "schemas": { FAILURE: failure() } })
+    json!({ "parameters": parameters(), "responses": errors(), "schemas": { FAILURE: failure(), CONDITION: condition() } })
 }
 
 pub(super) fn reference(section: &str, name: &str) -> Value {
@@ -61,6 +64,15 @@ fn parameters() -> Value {
             json!({ "type": "integer", "minimum": 1, "maximum": TIMEOUT_MS_MAX, "default": TIMEOUT_MS_DEFAULT }),
             "How long the server tries.",
         ),
+        (
+            "wait_timeout_ms",
+            parameter(
+                "query",
+                "timeout_ms",
+                json!({ "type": "integer", "minimum": 1, "maximum": TIMEOUT_MS_MAX, "default": WAIT_MS_DEFAULT }),
+                "How long the server waits for the condition.",
+            ),
+        ),
         // A generated client would send a `default` also beside `at`.
         query(
             "read",
@@ -85,6 +97,11 @@ fn parameters() -> Value {
             "from",
             json!({ "type": "string", "pattern": "^(now|[1-9][0-9]*)?$" }),
             "`now`, or the first log index. An index above 1 needs a single shard. The default is the oldest record.",
+        ),
+        query(
+            "event_key",
+            text(),
+            "Sends only the events with this key, and `null` for each command and reply. `from` is then `now` by default.",
         ),
         query("after", text(), "Resumes after the message with this id. It overrides `from`."),
         header("Last-Event-ID", text(), "Like `after`, which it overrides."),
@@ -120,6 +137,26 @@ pub(super) fn failure() -> Value {
             "line": field(uint64(), "The line of a mistake in the body."),
             "column": field(uint64(), "Its column."),
             "field": field(json!({ "type": "string" }), "The field with a mistake, if its line is not known."),
+        },
+    })
+}
+
+fn condition() -> Value {
+    let test = |kind: &str, description: &str| json!({ "type": kind, "description": description });
+    json!({
+        "type": "object",
+        "description": "Tests of an answer or a reply. Give at least one. All of them must hold.",
+        "properties": {
+            "field": {
+                "type": "string",
+                "pattern": "^(/.*)?$",
+                "description": "A JSON pointer to the part that is tested, by default the whole. A missing part counts as null.",
+            },
+            "is": { "description": "The part equals this value." },
+            "is_not": { "description": "The part differs from this value." },
+            "at_least": test("number", "The part is a number, and not below this one."),
+            "at_most": test("number", "The part is a number, and not above this one."),
+            "changed_from": test("string", "The whole differs from the answer that had this `tag`. An empty text always holds."),
         },
     })
 }

@@ -42,6 +42,8 @@ pub(in crate::serve) struct Types {
     pub(super) key_in_url: Describe,
     pub(super) value_body: Describe,
     pub(super) row: Describe,
+    /// Whether the service's events have keys.
+    pub(super) has_waits: bool,
 }
 
 impl Types {
@@ -55,6 +57,7 @@ impl Types {
         key_in_url: key_in_url::<String>,
         value_body: unknown_body,
         row: unknown,
+        has_waits: false,
     };
 
     pub(super) fn of_queries<Q: Data + JsonSchema, A: JsonSchema>() -> Types {
@@ -67,6 +70,7 @@ impl Types {
             command: Components::output::<S::Command>,
             reply: Components::output::<S::Reply>,
             event: Components::event::<E>,
+            has_waits: S::EVENTS.is_typed(),
             ..Types::of_queries::<S::Query, S::Answer>()
         }
     }

@@ -16,3 +16,4 @@ mod readme;
 #[cfg(target_os = "linux")]
 mod surroundings;
 mod table;
+mod waiting;

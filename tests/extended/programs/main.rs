@@ -14,6 +14,7 @@ mod noisy;
 mod own_flags;
 mod pgbench;
 mod points;
+mod queues;
 mod reported_wallet;
 mod savings;
 mod seats;
@@ -41,6 +42,7 @@ const SUBCOMMANDS: &[(&str, Main)] = &[
     ("own_flags", own_flags::main),
     ("pgbench", pgbench::main),
     ("points", points::main),
+    ("queues", queues::main),
     ("reported_wallet", reported_wallet::main),
     ("savings", savings::main),
     ("seats", seats::main),
