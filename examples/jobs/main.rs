@@ -14,7 +14,10 @@ include!("node.rs");
 #[cfg(test)]
 extern crate self as tasks;
 
-// Two more programs that the guide quotes. Each has its own `main`, so here they are only compiled.
+// More code that the guide quotes. Here it is only compiled.
+#[cfg(test)]
+#[allow(dead_code)]
+mod long_poll;
 #[cfg(test)]
 #[allow(dead_code)]
 mod routes;

@@ -32,7 +32,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             ("finish", id) => Command::Finish { id: id.parse().unwrap_or(0) },
             _ => {
                 match client.query((), Read::Linearizable).await {
-                    Ok(tasks) => tasks.answer.iter().for_each(|(id, entry)| println!("{id}: {}", entry.task)),
+                    Ok(tasks) => tasks.answer.iter().for_each(|(id, task)| println!("{id}: {task}")),
                     Err(error) => println!("{error}"),
                 }
                 continue;

@@ -12,7 +12,7 @@ struct Flags {
 
 async fn count(State(app): State<App<Tasks>>, call: Call) -> Result<String, Failure> {
     let (_shard, tasks) = app.query(&call, ()).await?;
-    Ok(format!("open tasks: {}\n", tasks.answer.len()))
+    Ok(format!("free tasks: {}\n", tasks.answer.len()))
 }
 
 fn main() -> std::process::ExitCode {

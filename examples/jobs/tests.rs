@@ -22,7 +22,8 @@ fn a_task_that_is_not_finished_goes_to_another_worker() {
     tasks.apply(&at(1, 0), add());
     assert_eq!(tasks.apply(&at(2, 0), Command::Take), taken);
     assert_eq!(tasks.apply(&at(3, 59), Command::Take), Reply::NothingToDo);
-    assert_eq!(tasks.apply(&at(4, 60), Command::Take), taken);
+    tasks.wake(&at(4, 60));
+    assert_eq!(tasks.apply(&at(5, 60), Command::Take), taken);
 }
 
 #[tokio::test]
@@ -36,7 +37,8 @@ async fn a_taken_task_stays_taken_if_the_leader_fails() {
     cluster.kill(leader).await;
     assert_eq!(client.propose(Command::Take).await.unwrap().reply, Reply::NothingToDo);
 
-    cluster.advance_time(Duration::from_secs(60)).await;
+    // The lease has met an election, so it lasts for a second minute.
+    cluster.advance_time(Duration::from_secs(121)).await;
     let taken = client.propose(Command::Take).await.unwrap().reply;
     assert!(matches!(taken, Reply::Taken { id: 1, .. }));
     cluster.restart(leader).await;
@@ -112,4 +114,18 @@ async fn a_numbered_key_gives_the_same_reply_through_any_node() -> Result<(), Pr
 #[test]
 fn two_workers_never_have_the_same_task() {
     workload::workload().check();
+}
+
+#[tokio::test]
+async fn a_waiting_worker_gets_the_task_of_one_that_has_died() -> Result<(), ProposeError> {
+    let cluster = Cluster::start(3, Tasks::default).await;
+    let client = cluster.client();
+    client.propose(add()).await?;
+    client.propose(Command::Take).await?;
+
+    let choose = |free: &BTreeMap<u64, String>| (!free.is_empty()).then_some(Command::Take);
+    let waiting = client.propose_when("free", (), choose, |reply| *reply != Reply::NothingToDo);
+    let (taken, ()) = tokio::join!(waiting, cluster.advance_time(2 * TIMEOUT + Duration::from_secs(1)));
+    assert!(matches!(taken?.reply, Reply::Taken { id: 1, .. }));
+    Ok(())
 }
