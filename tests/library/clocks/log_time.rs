@@ -7,33 +7,30 @@ use lovebird::Read;
 use lovebird::subscriptions::Event;
 use lovebird_tests::in_memory::{ALL, Cluster, quick, restart_all};
 
-fn acquire(holder: &str, duration: Duration) -> Command {
-    Command::Acquire { lease: "printer".to_owned(), holder: holder.to_owned(), duration }
+fn acquire(duration: Duration) -> Command {
+    Command::Acquire { lease: "printer".to_owned(), duration }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_lease_outlives_its_leader_and_ends_by_log_time() {
     let mut cluster = Cluster::start_with(3, quick(), |_| Leases::default()).await;
     let client = cluster.client_at("client", &ALL);
-    let long = Duration::from_secs(3600);
-    let Reply::Granted { until, token: 1 } = client.propose(acquire("alice", long)).await.unwrap().reply
-    else {
+    let duration = Duration::from_secs(10);
+    let Reply::Granted { token } = client.propose(acquire(duration)).await.unwrap().reply else {
         panic!("the first request must get the lease");
     };
     let leader = cluster.leader().await;
     cluster.kill(leader).await;
-    let reply = client.propose(acquire("bob", long)).await.unwrap().reply;
-    assert_eq!(reply, Reply::Held { by: "alice".to_owned(), until });
-    // The holder may shorten the lease. Then the lease must end by itself, without a further command.
-    client.propose(acquire("alice", Duration::from_millis(50))).await.unwrap();
+    assert_eq!(client.propose(acquire(duration)).await.unwrap().reply, Reply::Refused);
+    // After a renewal under the new leader, the lease must end by itself, without a grace or a further command.
+    client.propose(Command::Renew { lease: "printer".to_owned(), token }).await.unwrap();
     assert!(matches!(client.subscribe(4).next().await, Ok(Event::Wake { index: 4, .. })));
     assert_eq!(client.query("printer".to_owned(), Read::AtLeast(4)).await.unwrap().answer, None);
-    let reply = client.propose(acquire("bob", long)).await.unwrap().reply;
-    assert!(matches!(reply, Reply::Granted { token: 5, .. }), "{reply:?}");
+    let reply = client.propose(acquire(Duration::MAX)).await.unwrap().reply;
     cluster.restart(leader).await;
     cluster.applied(5).await;
     let held = cluster.node(leader).client().query("printer".to_owned(), Read::Stale).await.unwrap().answer;
-    assert_eq!(held.unwrap().holder, "bob");
+    assert_eq!(held.filter(|next| *next > token).map(|token| Reply::Granted { token }), Some(reply));
     cluster.kill_all().await;
 }
 
@@ -51,8 +48,8 @@ async fn every_replica_and_every_replay_draws_the_same_random_numbers() {
             panic!("the draw must have a winner");
         };
         // The state keeps each winner. No lease ends during the test, so all records are commands.
-        let (lease, holder) = (format!("prize {round}"), winner.clone());
-        client.propose(Command::Acquire { lease, holder, duration: Duration::MAX }).await.unwrap();
+        let lease = format!("prize {round} for {winner}");
+        client.propose(Command::Acquire { lease, duration: Duration::MAX }).await.unwrap();
         drawn.push(winner);
         let leader = cluster.leader().await;
         if round % 4 == 3 {
@@ -94,7 +91,7 @@ async fn every_replica_and_every_replay_draws_the_same_random_numbers() {
 
 #[test]
 fn an_endless_lease_does_not_make_the_example_panic() {
-    let command = Command::Acquire { lease: "a".into(), holder: "b".into(), duration: Duration::MAX };
+    let command = Command::Acquire { lease: "a".into(), duration: Duration::MAX };
     let context = lovebird::Context::for_test(1, std::time::SystemTime::now());
     let reply = lovebird::StateMachine::apply(&mut Leases::default(), &context, command);
     assert!(matches!(reply, Reply::Granted { .. }));

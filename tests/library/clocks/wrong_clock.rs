@@ -28,22 +28,26 @@ fn hour_behind() -> u64 {
     unix_time() - HOUR.as_nanos() as u64
 }
 
-async fn acquire(client: &Client<Leases>, lease: &str, holder: &str, duration: Duration) -> bool {
-    let command = Command::Acquire { lease: lease.to_owned(), holder: holder.to_owned(), duration };
-    matches!(client.propose(command).await.unwrap().reply, Reply::Granted { .. })
+async fn acquire(client: &Client<Leases>, lease: &str, duration: Duration) -> Option<u64> {
+    let command = Command::Acquire { lease: lease.to_owned(), duration };
+    let Reply::Granted { token } = client.propose(command).await.unwrap().reply else { return None };
+    Some(token)
 }
 
 /// Checks that the long lease from the beginning of the test has not ended. Then checks that a new short lease ends on time.
 async fn leases_end_on_time(client: &Client<Leases>, when: &str) {
-    assert!(!acquire(client, "long", "bob", HOUR / 2).await, "the long lease ended early {when}");
+    assert!(acquire(client, "long", HOUR / 2).await.is_none(), "the long lease ended early {when}");
     let (began, short) = (Instant::now(), Duration::from_millis(200));
-    assert!(acquire(client, "short", "alice", short).await, "the short lease was taken {when}");
-    while !acquire(client, "short", "bob", HOUR).await {
+    assert!(acquire(client, "short", short).await.is_some(), "the short lease was taken {when}");
+    let token = loop {
+        if let Some(token) = acquire(client, "short", HOUR).await {
+            break token;
+        }
         assert!(began.elapsed() < LONG, "the short lease never ends {when}");
         tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    };
     assert!(began.elapsed() > short * 9 / 10, "the short lease ended after {:?} {when}", began.elapsed());
-    client.propose(Command::Release { lease: "short".to_owned(), holder: "bob".to_owned() }).await.unwrap();
+    client.propose(Command::Release { lease: "short".to_owned(), token }).await.unwrap();
 }
 
 /// Gives one node a wrong clock. This node is a follower first, then the leader, and then a follower again. At the end, the whole cluster
@@ -56,7 +60,7 @@ async fn run_with_wrong_clock(clock: fn() -> u64) {
     cluster.kill(wrong).await;
     cluster.set_clock(wrong, clock);
     cluster.restart(wrong).await;
-    assert!(acquire(&client, "long", "alice", HOUR / 2).await);
+    assert!(acquire(&client, "long", HOUR / 2).await.is_some());
     leases_end_on_time(&client, "while the node with the wrong clock follows").await;
     let off_ms = i64::try_from(clock().abs_diff(unix_time()) / 1_000_000).unwrap();
     for to in [wrong, leader, wrong] {

@@ -310,7 +310,14 @@ TABLE = {
     ),
     "failed_timers": Row(
         Site.fail_timers,
-        Named("failed_timers", "2 timers are set aside", IN_TROUBLE, True, CURRENT, Serves("only the timers wait")),
+        Named(
+            "failed_timers",
+            "2 timers are set aside",
+            IN_TROUBLE,
+            True,
+            CURRENT,
+            Serves("only the timers wait"),
+        ),
         program="alarms",
         size=1,
     ),
