@@ -227,7 +227,7 @@ fn usual_seeds_have_faults_of_every_kind_and_keep_clients_busy() {
         let done = &stats["changes"][format!("{change}: done")];
         assert!(done.as_u64().is_some_and(|count| count > 0), "{change} is never done: {sum}");
     }
-    assert_eq!(stats["reads"].as_object().unwrap().len(), 9, "{sum}");
+    assert_eq!(stats["reads"].as_object().unwrap().len(), 11, "{sum}");
 }
 
 #[cfg(feature = "planted")]
