@@ -7,13 +7,16 @@ use lovebird_tests::in_memory::quick;
 
 use super::desk::{Command, Desk, Form, InMemory, start};
 
-in_all_forms!(commands_take_turns_with_many_timers);
+in_all_forms!(
+    #[ignore = "slow"]
+    commands_take_turns_with_many_timers
+);
 
 /// It is shorter than the life of a session.
 const DELAY: Duration = Duration::from_secs(5);
 
 async fn commands_take_turns_with_many_timers<S: Form>(desk: Desk<S>) {
-    write_beside_timers(desk, 1_500).await;
+    write_beside_timers(desk, 3_000).await;
 }
 
 #[tokio::test(start_paused = true)]
