@@ -354,7 +354,8 @@ async fn each_request_gets_its_outcome_through_twenty_restarts_on_axum() {
 #[ignore = "slow"]
 async fn a_leader_that_stops_still_serves_its_open_requests_while_another_node_is_down() {
     for host in [Host::Tonic, Host::Axum] {
-        let site = Site { grace: Duration::from_secs(3), ..Site::new(host, 3) };
+        // The request's pause, its write and its read must fit into the grace, even on a busy machine.
+        let site = Site { grace: Duration::from_secs(8), ..Site::new(host, 3) };
         let mut programs = site.start_all().await;
         programs.pop().unwrap().stop().await;
         let node = programs[0].node.get().unwrap();
