@@ -203,12 +203,13 @@ impl Consensus {
         if promise.last_append > last_append || now < promise.end(term) {
             return false;
         }
+        // This replaces an earlier waiver that was in vain, even if no lease is left. That one would hold back the pre-vote.
+        promise.waived = Some((term, now));
         if now < promise.whole_end()
             && let Some(vote) = self.vote_for_leader_of(term)
         {
             crate::sometimes!("a follower waives the rest of a lease");
             crate::sometimes!(promise.last_asked < last_append, "a follower waives a lease that nobody uses");
-            promise.waived = Some((term, now));
             // A transfer from the leader to itself only clears the lease. An error means that consensus has stopped.
             let transfer = TransferLeaderRequest::<Types>::new(to_raft_vote(vote), vote.node, None);
             let _ = self.raft().handle_transfer_leader(transfer).await;

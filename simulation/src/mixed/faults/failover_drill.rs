@@ -112,8 +112,15 @@ impl<'a> Round<'a> {
                 followers.reverse();
             }
             if let [entrance, bystander] = followers[..] {
-                let (leader, acknowledged, has_reader) = (leader.id, Cell::new(0), Cell::new(true));
-                return Ok(Round { scene, group, leader, entrance, bystander, acknowledged, has_reader });
+                return Ok(Round {
+                    scene,
+                    group,
+                    leader: leader.id,
+                    entrance,
+                    bystander,
+                    acknowledged: Cell::new(0),
+                    has_reader: Cell::new(true),
+                });
             }
         }
         Err("the nodes do not agree on a leader".into())
