@@ -107,6 +107,8 @@ impl ConsensusConfig {
             enable_leader_restore: Some(false),
             enable_tick: !self.may_sleep,
             enable_elect: false,
+            // The beginning of a read round then wakes no task of openraft.
+            enable_local_lease_read: Some(true),
             // Lovebird does not read these statistics.
             log_stage_capacity: Some(1),
             install_snapshot_timeout: millis(self.stall()),

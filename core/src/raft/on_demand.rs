@@ -1,7 +1,7 @@
 //! Consensus without regular heartbeats, for the further groups of a node. [`crate::node`] decides when such a group sleeps.
 //!
 //! The leader sends no regular heartbeats, so its lease ends when the group is quiet. openraft refuses proposals without a lease. So the
-//! leader renews the lease before the first proposal after a pause. This costs one round trip.
+//! leader renews the lease before the first proposal after a pause, [from the pulses](super::leadership::vouching) if it can.
 //!
 //! [`Probes`] applies to the first group, too.
 
@@ -9,6 +9,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
+use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::Notify;
 
@@ -17,7 +18,7 @@ use crate::format::entry::EntryId;
 use crate::format::identity::RaftId;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::{Instant, Signal, lock};
-use crate::ports::transport::{Confirm, Role};
+use crate::ports::transport::Role;
 
 /// The state that a group needs to sleep and to wake.
 #[derive(Debug, Default)]
@@ -102,11 +103,11 @@ impl Probes {
     }
 }
 
-/// While a value of this type exists, the leader stays awake.
+/// Counts as one in a counter while it exists. For example, the leader stays awake meanwhile.
 pub(crate) struct Busy<'a>(Option<&'a AtomicU32>);
 
 impl<'a> Busy<'a> {
-    fn count_in(counter: Option<&'a AtomicU32>) -> Self {
+    pub(super) fn count_in(counter: Option<&'a AtomicU32>) -> Self {
         Busy(counter.inspect(|counter| _ = counter.fetch_add(1, Ordering::SeqCst)))
     }
 }
@@ -231,9 +232,11 @@ impl Consensus {
             return;
         }
         // The answers to entries in flight renew the lease, too.
-        if !self.has_entries_in_flight() {
+        if !self.has_entries_in_flight() && !self.is_cut_off() && self.may_probe() {
             crate::sometimes!("a sleeping leader renews its lease");
-            let _ = self.patience.timeout(self.lease, Box::pin(self.read_index(Confirm::Quorum))).await;
+            let _vouching = self.followers.vouching.allow();
+            let renewing = Box::pin(self.raft().get_read_log_id(ReadPolicy::ReadIndex));
+            let _ = self.patience.timeout(self.lease, renewing).await;
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Quiet groups send nothing, and wake when they are needed.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -280,4 +281,37 @@ async fn a_node_with_a_long_election_timeout_does_not_seem_down_to_the_others() 
     let before = *openings.lock().unwrap();
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(*openings.lock().unwrap(), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sleeping_leader_takes_a_write_in_one_round_trip_but_confirms_no_read_by_pulses() {
+    const ROUND_TRIP: Duration = Duration::from_millis(30);
+    let is_cut = Arc::new(AtomicBool::new(false));
+    let cuts = is_cut.clone();
+    // The pulses always arrive.
+    let network = faulty_network(move |message| match message.kind {
+        "pulse" => None,
+        _ if cuts.load(Ordering::SeqCst) && message.from != message.to => Some(Fault::Loss),
+        "append" => Some(Fault::Delay(ROUND_TRIP)),
+        _ => None,
+    });
+    let mut cluster = defining(3, |_| vec![counts(1, None)]).on(network);
+    cluster.config = lovebird::settings::Config::default();
+    let cluster = cluster.in_place().await;
+    let (leader, lease) = (cluster.leaders()[&FIRST], cluster.config.election);
+    let client = cluster.nodes[&leader].groups(super::support::NAME).await.unwrap();
+    let key = keys(&client).remove(0);
+    client.propose(count(key.clone())).await.unwrap();
+    tokio::time::sleep(lease * 10).await;
+    let begun = tokio::time::Instant::now();
+    client.propose(count(key.clone())).await.unwrap();
+    assert!(begun.elapsed() < ROUND_TRIP * 3 / 2, "{:?}", begun.elapsed());
+
+    tokio::time::sleep(lease * 10).await;
+    is_cut.store(true, Ordering::SeqCst);
+    let client = client.with_timeout(lease / 4);
+    client.propose(count(key.clone())).await.unwrap_err();
+    for read in [Read::Lease, Read::Linearizable] {
+        client.query(Get(key.clone()), read).await.unwrap_err();
+    }
 }

@@ -12,3 +12,4 @@ mod log_purge;
 mod lost_stream_end;
 mod snapshot_catch_up;
 mod slow_links;
+mod spare_follower;

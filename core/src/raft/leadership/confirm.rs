@@ -35,9 +35,9 @@ impl Consensus {
         if planted::is(Bug::UnconfirmedRead) {
             return None;
         }
-        let (read, _) = self.raft().get_read_log_id(ReadPolicy::LeaseRead).await.ok()?;
+        let read = self.raft().get_local_read_linearizer(ReadPolicy::LeaseRead).await.ok()?;
         // openraft never chooses an entry before the first one of this leader's term.
-        let entry = from_log_id(*read.log_id());
+        let entry = from_log_id(*read.read_log_id().log_id());
         Some((entry.term, entry.raft_index))
     }
 
@@ -73,6 +73,7 @@ impl Consensus {
                 ReadPolicy::LeaseRead
             }
         };
+        let _real_heartbeats = self.followers.vouching.forbid();
         match self.raft().get_read_log_id(policy).await {
             Ok(_) if !self.is_confirmed_by_quorum(confirm, begun, term).await => {
                 Err("no majority has confirmed that this node still leads".to_owned())
@@ -92,7 +93,7 @@ impl Consensus {
 
     /// Whether this leader of a further group gets neither pulses nor answers from a majority. A request must then cause no heartbeat:
     /// a follower that asks whether this node still leads would take that for a yes, although it could be elected itself.
-    fn is_cut_off(&self) -> bool {
+    pub(in crate::raft) fn is_cut_off(&self) -> bool {
         self.leadership().role == Role::Leader
             && !self.membership().is_majority(|id| self.peers.seems_up(id))
             && !self.has_majority(*self.raft().node_id(), self.patience.stretch(self.lease))

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
+use super::vouching::Vouching;
 use crate::collections::SmallMap;
 use crate::format::entry::EntryId;
 use crate::format::identity::{Membership, RaftId};
@@ -27,13 +28,17 @@ pub(crate) struct Followers {
     resumed: Arc<Mutex<(Duration, Option<Instant>)>>,
     /// The last term in which this node was asked for a lease read.
     leased_term: Arc<AtomicU64>,
+    pub(in crate::raft) vouching: Arc<Vouching>,
 }
 
 impl Followers {
     pub(crate) fn get(&self, id: RaftId) -> Arc<Follower> {
         let make = || {
-            let (notify, leased_term) = (self.answered.clone(), self.leased_term.clone());
-            Arc::new(Follower { notify, leased_term, ..Follower::default() })
+            Arc::new(Follower {
+                notify: self.answered.clone(),
+                leased_term: self.leased_term.clone(),
+                ..Follower::default()
+            })
         };
         lock(&self.all).entry(id).or_insert_with(make).clone()
     }

@@ -4,6 +4,7 @@ pub(super) mod confirm;
 pub(super) mod elections;
 pub(super) mod followers;
 pub(super) mod promise;
+pub(super) mod vouching;
 
 use futures_util::FutureExt;
 use openraft::ServerState;

@@ -255,6 +255,9 @@ impl AppendStream {
                 }
                 if let AppendReply::Accepted(upto) = reply {
                     follower.inform(term, request.committed.min(upto), request.at);
+                    if let Some(last) = upto.filter(|_| request.bytes > 0) {
+                        connection.runner.finish(last.raft_index, request.at);
+                    }
                 }
             }
             // openraft must not get this reply. Otherwise openraft could commit entries that no majority has.

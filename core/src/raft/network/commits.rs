@@ -33,7 +33,7 @@ use crate::ports::runtime::{self, Instant};
 use crate::raft::leadership::followers::{COMMITS_AWAITED_FOR, Follower};
 use crate::raft::types::Types;
 
-type Request = AppendEntriesRequest<Types>;
+pub(super) type Request = AppendEntriesRequest<Types>;
 pub(super) type Requests = BoxStream<'static, Request>;
 
 /// With the default heartbeat interval, a commit index waits at most 2 ms for the next entry, or 50 ms among many busy groups.

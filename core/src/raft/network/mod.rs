@@ -25,6 +25,7 @@ mod commits;
 mod heartbeats;
 mod loan;
 mod snapshots;
+mod spare;
 
 use std::future::Future;
 use std::pin::pin;
@@ -49,10 +50,12 @@ use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use appends::{AppendStream, SentAppends, to_append_request};
 use commits::{Requests, hold_back};
 use loan::lend;
+use spare::{Race, Runner, rest_if_spare};
 
 use super::consensus::ConsensusConfig;
 use super::leadership::followers::{Follower, Followers};
 use super::leadership::promise::Succession;
+use super::leadership::vouching::Vouching;
 use super::log::LastDurable;
 use super::machine::{MachineAdapter, SnapshotHandle};
 use super::patient_runtime::stream_on_clock;
@@ -85,6 +88,7 @@ pub(crate) struct Network {
     config: ConsensusConfig,
     followers: Followers,
     succession: Arc<Succession>,
+    race: Arc<Mutex<Race>>,
 }
 
 impl Network {
@@ -97,7 +101,7 @@ impl Network {
         followers: Followers,
         succession: Arc<Succession>,
     ) -> Self {
-        Network { peers, machine, clock, durable, config, followers, succession }
+        Network { peers, machine, clock, durable, config, followers, succession, race: Arc::default() }
     }
 }
 
@@ -115,6 +119,8 @@ pub(crate) struct Connection {
     election: Duration,
     follower: Arc<Follower>,
     succession: Arc<Succession>,
+    vouching: Arc<Vouching>,
+    runner: Arc<Runner>,
     link: Arc<LinkPace>,
     is_for_heartbeats: bool,
     /// Whether the last stream could not be opened.
@@ -144,6 +150,8 @@ impl RaftNetworkFactory<Types> for Network {
             election: self.config.election,
             follower: self.followers.get(target),
             succession: self.succession.clone(),
+            vouching: self.followers.vouching.clone(),
+            runner: Arc::new(Runner::new(self.race.clone(), target, self.config.heartbeat)),
             link: self.peers.pace.link(target.node),
             is_for_heartbeats: false,
             is_unopened: false,
@@ -368,7 +376,8 @@ impl RaftNetworkV2<Types> for Connection {
             }
             let groups = connection.peers.shares().busy_groups.clone();
             let input = stream_on_clock(connection.peers.patience().clone(), input);
-            let input = hold_back(input.boxed(), connection.follower.clone(), groups, connection.heartbeat);
+            let input = rest_if_spare(input.boxed(), connection.runner.clone(), connection.follower.clone());
+            let input = hold_back(input, connection.follower.clone(), groups, connection.heartbeat);
             let (input, loan) = lend(input);
             let opened = connection.stream(input).await;
             connection.is_unopened = opened.is_err();
