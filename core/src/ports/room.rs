@@ -224,7 +224,7 @@ impl Room {
             step: disk.floor() / COMMAND_LOOKS_PER_FLOOR,
             since_look: 0,
             owed: 0,
-            has_booked_cache: false,
+            booked_cache: 0,
             spare: disk.free - disk.command_mark(),
         })
     }
@@ -242,7 +242,7 @@ impl Room {
                 step: 0,
                 since_look: 0,
                 owed: 0,
-                has_booked_cache: false,
+                booked_cache: 0,
                 spare: disk.map_or(u64::MAX, Measurement::bytes_for_copies),
             };
             booking.get_or_insert_with(new).owe(more);
@@ -399,7 +399,8 @@ pub(crate) struct TransactionRoom {
     since_look: u64,
     /// Its part of [`Ledger::owed`].
     owed: u64,
-    has_booked_cache: bool,
+    /// The part of `owed` that is for the changes in a cache.
+    booked_cache: u64,
     /// The room above the mark at the last look.
     pub(crate) spare: u64,
 }
@@ -413,11 +414,12 @@ impl TransactionRoom {
 
     /// See [`Allowance::book_cache`](crate::service::allowance::Allowance::book_cache).
     pub(crate) fn book_cache(&mut self, bytes: u64) -> bool {
-        if !self.has_booked_cache && self.room.is_plentiful(self.room.latest(), bytes) {
-            self.has_booked_cache = true;
-            self.owe(bytes);
+        let more = bytes.saturating_sub(self.booked_cache);
+        if more > 0 && self.room.is_plentiful(self.room.latest(), more) {
+            self.booked_cache = bytes;
+            self.owe(more);
         }
-        self.has_booked_cache
+        self.booked_cache >= bytes
     }
 
     /// See [`Allowance::keep_cache`](crate::service::allowance::Allowance::keep_cache).

@@ -24,10 +24,14 @@ use crate::service::context::Context;
 use crate::service::panics::contain;
 
 /// A commit is due when the calls have taken this long, because a rollback repeats all of them.
-const WORK_MAX: Duration = Duration::from_millis(50);
+const WORK_MAX: Duration = Duration::from_millis(200);
 
-/// It is also due when the calls and their outputs take this much memory.
-const BYTES_MAX: usize = if cfg!(madsim) { 4 << 10 } else { 1 << 20 };
+/// It is also due when the calls and their outputs take this much memory. A store commits at least once a second, so all groups of a
+/// node together hold no more than it applies in that time.
+const BYTES_MAX: usize = 8 * NOTE_BYTES;
+
+/// A note of outputs ends with the first record beyond this size, because a reader of one record reads its whole note.
+const NOTE_BYTES: usize = if cfg!(madsim) { 512 } else { 1 << 20 };
 
 /// A commit removes the outputs of this many purged records, plus twice as many as it adds. So no commit pays for a whole purge.
 const REMOVED_RECORDS: u64 = 64;
@@ -184,7 +188,7 @@ impl Pending {
             return Ok(false);
         };
         // Once a reply has left, its record must not fail for lack of room. A store may write the outputs twice.
-        let bytes = store_bytes.saturating_add(2 * BYTES_MAX as u64);
+        let bytes = store_bytes.saturating_add(2 * self.outputs.len().next_multiple_of(NOTE_BYTES) as u64);
         if !self.live.setting().room.book_commit(&mut self.room, bytes) {
             crate::sometimes!("a store commits, because its disk has little room");
             return Ok(false);
@@ -206,8 +210,19 @@ impl Pending {
             store.commit(transaction)?;
             transaction = store.store.begin()?;
         }
+        let mut start = 0;
+        for Applied { context, outputs_start, .. } in &self.records {
+            if outputs_start - start >= NOTE_BYTES && *outputs_start < self.outputs.len() {
+                write_note(
+                    &mut *transaction,
+                    context.index() - 1,
+                    self.outputs[start..*outputs_start].into(),
+                )?;
+                start = *outputs_start;
+            }
+        }
         if !self.outputs.is_empty() {
-            write_note(&mut *transaction, head.last.index, self.outputs.into())?;
+            write_note(&mut *transaction, head.last.index, self.outputs[start..].into())?;
         }
         Open { store, transaction }.commit(live, head, REMOVED_RECORDS + 2 * self.records.len() as u64)
     }

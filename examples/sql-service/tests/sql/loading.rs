@@ -1,7 +1,8 @@
 //! Loading an existing file.
 
 use lovebird::DiskStateMachine;
-use lovebird::store::Result;
+use lovebird::store::{Result, Store};
+use lovebird_sqlite::SqliteStore;
 use lovebird_sqlite::rusqlite::Connection;
 use sql_service::load::{Step, read_file};
 use sql_service::{Command, Database, Outcome};
@@ -87,7 +88,8 @@ fn a_file_that_cannot_work_is_refused_with_its_reason() {
 
 /// Loads the file into an empty store, with this version of the service. Returns the last reply.
 fn install(commands: &[Command], version: u32) -> Outcome {
-    let (replica, context) = (Replica::new(), context(1).with_version(version));
+    let replica = Replica::new();
+    let context = context(1).with_version(version);
     let mut transaction = replica.begin(&context);
     let mut apply = |command: &Command| Database.apply(&mut transaction, &context, command.clone()).unwrap();
     commands.iter().flat_map(&mut apply).fold(None, |_, reply| Some(reply)).unwrap()
@@ -105,7 +107,8 @@ fn an_index_of_random_values_is_written_only_a_few_times() {
     };
     let sql =
         format!("CREATE TABLE t AS {NUMBERS} SELECT hex(randomblob(50)) a FROM r; CREATE INDEX i ON t (a)");
-    let (commands, file_bytes) = (commands(1, &sql).unwrap(), 150_000 * 2 * 110);
+    let commands = commands(1, &sql).unwrap();
+    let file_bytes = 150_000 * 2 * 110;
     let before = written_bytes();
     assert!(matches!(install(&commands, Database::VERSION), Outcome::Changed { .. }));
     let times = (written_bytes() - before) / file_bytes;
@@ -121,4 +124,23 @@ fn an_index_of_a_file_may_take_more_steps_than_a_request_from_version_3_on() {
     let commands = commands(1, &sql).unwrap();
     assert!(matches!(install(&commands, 2), Outcome::Error(text) if text.contains("steps")));
     assert!(matches!(install(&commands, 3), Outcome::Changed { .. }));
+}
+
+#[test]
+#[ignore = "slow"]
+fn thousands_of_rows_with_random_keys_share_a_commit() {
+    let replica = Replica::new();
+    replica.write("CREATE TABLE t (key TEXT PRIMARY KEY) WITHOUT ROWID");
+    replica.write(&format!("{NUMBERS} INSERT INTO t SELECT hex(randomblob(40)) a FROM r ORDER BY a"));
+    // More transactions than the process has large caches, so each must give its own back.
+    for round in 0..6 {
+        let mut transaction = replica.store.begin().unwrap();
+        for row in 0..4_000 {
+            SqliteStore::begin_call(&mut transaction, &context(2 + round * 4_000 + row)).unwrap();
+            transaction.execute("INSERT INTO t VALUES (hex(randomblob(40)))", []).unwrap();
+            SqliteStore::end_call(&mut transaction).unwrap();
+            assert!(replica.store.commit_bytes(&transaction).is_some(), "row {row} of round {round}");
+        }
+        replica.store.commit(transaction).unwrap();
+    }
 }

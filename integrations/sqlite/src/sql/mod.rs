@@ -31,6 +31,7 @@ mod rules;
 mod accepted;
 mod statement;
 mod session;
+mod cache;
 mod schema;
 mod migrations;
 mod foreign_keys;

@@ -13,15 +13,12 @@ use rusqlite::limits::Limit;
 use rusqlite::{Error, Result, ffi};
 
 use super::accepted::AcceptedTexts;
+use super::cache::{self, Loan};
 use super::hooks::{self, Activity, Call, Shared};
 use super::schema::Schema;
 use super::{CACHED_STATEMENTS, MAX_VALUE_BYTES, foreign_keys, functions, searches};
 use crate::failure::{error, kind_of, refusal, to_io};
 use crate::store::Guard;
-
-/// In the simulator, a small store must already read from its disk.
-const WRITER_CACHE_KIB: i32 = if cfg!(madsim) { 64 } else { 4096 };
-const READER_CACHE_KIB: i32 = if cfg!(madsim) { 32 } else { 512 };
 
 pub(crate) struct Session {
     pub(crate) raw: rusqlite::Connection,
@@ -40,12 +37,12 @@ pub(crate) struct Session {
     is_committed: Cell<bool>,
     /// Whether a call of a function is refused if it could take too long.
     pub(super) bounds_work: Cell<bool>,
+    /// The number of calls in the open transaction.
+    calls: Cell<u32>,
+    large_cache: RefCell<Option<Loan>>,
 }
 
 impl Session {
-    /// The changed pages in the writer's cache need less room than this, in the WAL and the database file together.
-    pub(crate) const CACHED_ROOM_BYTES: u64 = 3 * 1024 * WRITER_CACHE_KIB as u64;
-
     pub(crate) fn new(mut raw: rusqlite::Connection, guard: Arc<Guard>, is_writer: bool) -> Result<Session> {
         let shared = Arc::new(Shared::new(guard));
         lovebird_sqlite_vfs::redirect_calls(&raw)?;
@@ -59,7 +56,7 @@ impl Session {
         raw.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
         raw.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
         raw.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_VALUE_BYTES)?;
-        raw.pragma_update(None, "cache_size", -if is_writer { WRITER_CACHE_KIB } else { READER_CACHE_KIB })?;
+        cache::resize(&raw, if is_writer { cache::WRITER_KIB } else { cache::READER_KIB })?;
         raw.pragma_update(None, "query_only", !is_writer)?;
         // SQLite opens the temporary schema at its first use. From then on, some statements take a step more.
         raw.execute_batch("SELECT 1 FROM temp.sqlite_schema")?;
@@ -77,6 +74,17 @@ impl Session {
             is_ruined,
             is_committed: Cell::new(false),
             bounds_work: Cell::new(!is_writer),
+            calls: Cell::new(0),
+            large_cache: RefCell::default(),
+        })
+    }
+
+    /// The room that the changed pages in the writer's cache may need.
+    pub(crate) fn cached_room_bytes(&self) -> u64 {
+        cache::room_bytes(if self.large_cache.borrow().is_some() {
+            cache::LARGE_KIB
+        } else {
+            cache::WRITER_KIB
         })
     }
 
@@ -140,6 +148,10 @@ impl Session {
         if !self.raw.is_autocommit() {
             self.run("ROLLBACK").ok();
         }
+        self.calls.set(0);
+        if let Some(_loan) = self.large_cache.take() {
+            self.must(cache::resize(&self.raw, cache::WRITER_KIB)).ok();
+        }
         // A limit can end any of SQLite's work, even that of loading the schema.
         if is_exceeded || self.is_writer && self.generation != self.first_generation {
             self.reload().ok();
@@ -173,14 +185,19 @@ impl Session {
     /// Fails if the call has exceeded a limit, or if the machine has failed. The library's own SQL has no limits.
     pub(crate) fn end_call(&self) -> io::Result<()> {
         // Pages count when they are booked or written. At the commit, it would be too late to blame this call.
-        if self.is_writer
-            && !self.shared.guard.limits.book_cache(Session::CACHED_ROOM_BYTES)
-            && self.admit().is_ok()
-        {
+        let limits = &self.shared.guard.limits;
+        if self.is_writer && !limits.book_cache(self.cached_room_bytes()) && self.admit().is_ok() {
             self.must(self.raw.cache_flush()).ok();
         }
         self.check()?;
-        self.shared.guard.limits.begin(None);
+        self.calls.update(|calls| calls.saturating_add(1));
+        let is_large = self.is_writer && self.calls.get() == cache::CALLS_BEFORE_LOAN;
+        let loan = (is_large && limits.book_cache(cache::room_bytes(cache::LARGE_KIB))).then(Loan::take);
+        limits.begin(None);
+        if let Some(loan) = loan.flatten() {
+            self.large_cache.replace(Some(loan));
+            self.must(cache::resize(&self.raw, cache::LARGE_KIB)).map_err(to_io)?;
+        }
         let is_unfinished = {
             let call = self.shared.call();
             call.is_schema_unsettled || call.defers_all

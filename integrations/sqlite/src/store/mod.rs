@@ -60,7 +60,8 @@ const SCRUBBED_PAGES: u64 = 256;
 ///
 /// - **Versions.** Plans, messages and counts of steps depend on SQLite's version. Build all nodes from the same `Cargo.lock`.
 /// - **Images** are ordinary database files, with the extra table `lovebird_notes`. An export needs room for a copy of the database.
-/// - **Memory.** The writer caches 4 MiB of pages, and each reader 512 KiB. Large sorts use temporary files in the store's folder.
+/// - **Memory.** The writer caches 4 MiB of pages, and each reader 512 KiB. In a process, up to four writers at a time cache 32 MiB
+///   for a transaction of many commands. Large sorts use temporary files in the store's folder.
 /// - **Open files.** A store has 11, and 2 more for each further view at the same time. A node sets 25 aside for each shard.
 /// - **Disk.** The file reuses free pages, but never shrinks. Its write-ahead log grows while a view is open. If overlapping views drive
 ///   that log beyond 256 MiB, the writer waits up to two seconds for them. If the log also exceeds the database file,
@@ -252,10 +253,10 @@ impl Store for SqliteStore {
     }
 
     /// A commit waits only while its changes are all in the cache, and while the WAL does not need it to start again.
-    fn commit_bytes(&self, _: &Transaction) -> Option<u64> {
+    fn commit_bytes(&self, transaction: &Transaction) -> Option<u64> {
         let is_due = self.0.writer_guard.has_written.load(Ordering::Relaxed)
             || self.0.wal.try_lock().is_ok_and(|wal| wal.is_restart_due());
-        (!is_due).then_some(Session::CACHED_ROOM_BYTES)
+        (!is_due).then(|| transaction.connection().0.cached_room_bytes())
     }
 
     fn sync(&self) -> io::Result<()> {
