@@ -95,6 +95,8 @@ struct Pending {
 impl<P: Port> Admission<P> {
     /// Accepts nothing until [`Admission::next`] is awaited.
     pub fn new(listener: TcpListener, port: Arc<P>, limits: Limits) -> Self {
+        // If the system refuses the longer queue, the port still has its present one.
+        let _ = socket2::SockRef::from(&listener).listen(crate::limits::LISTEN_BACKLOG);
         Admission { listener, port, limits, tasks: JoinSet::new(), pending: Vec::new() }
     }
 

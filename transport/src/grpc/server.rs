@@ -16,8 +16,8 @@ use tonic::transport::Server;
 use super::accept::{Acceptor, CloseSignal};
 use super::router::Router;
 use crate::limits::{
-    CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, LISTEN_BACKLOG,
-    RESETS_MAX, SHUTDOWN_GRACE, STREAM_WINDOW_BYTES, STREAMS_MAX,
+    CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, RESETS_MAX,
+    SHUTDOWN_GRACE, STREAM_WINDOW_BYTES, STREAMS_MAX,
 };
 use crate::tls::Security;
 
@@ -38,7 +38,6 @@ pub async fn serve(
     connections_max: usize,
     shutdown: impl Future<Output = ()> + Send,
 ) -> io::Result<()> {
-    socket2::SockRef::from(&listener).listen(LISTEN_BACKLOG)?;
     let (close_all, closing) = oneshot::channel();
     let close_signal: CloseSignal = closing.map(drop as fn(_)).shared();
     let (shutdown_begun, shutdown_begins) = oneshot::channel::<()>();

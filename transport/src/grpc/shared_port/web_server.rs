@@ -30,7 +30,7 @@ use crate::grpc::accept::files_max;
 use crate::grpc::codec::PACKAGE;
 use crate::limits::{
     CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT,
-    LISTEN_BACKLOG, NEW_CONNECTIONS_MAX, RESETS_MAX, STREAM_WINDOW_BYTES, STREAMS_MAX,
+    NEW_CONNECTIONS_MAX, RESETS_MAX, STREAM_WINDOW_BYTES, STREAMS_MAX,
 };
 use crate::sync::lock;
 use crate::tls::Security;
@@ -108,7 +108,6 @@ impl WebServer {
             closing,
         });
         Box::pin(async move {
-            socket2::SockRef::from(&listener).listen(LISTEN_BACKLOG)?;
             let mut connections = JoinSet::new();
             let close = async {
                 site.closing.clone().await;
