@@ -83,6 +83,7 @@ func start(id, dir string, addresses []string, state *machine) *raft.Raft {
 	config.LogLevel = "WARN"
 	// With the default of 64, many callers could not share one sync.
 	config.MaxAppendEntries = 1024
+	config.BatchApplyCh = true
 	// A change of the leader would fail the run, so a busy machine must not cause one.
 	timeout := 3 * time.Second
 	config.HeartbeatTimeout, config.ElectionTimeout, config.LeaderLeaseTimeout = timeout, timeout, timeout

@@ -42,6 +42,7 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
 use lovebird_benchmark::{Table, cores, file_system, goals, lock};
 use tempfile::TempDir;
+use tokio::runtime::{Builder, Runtime};
 
 use load::{ClosedLoop, Mix};
 use options::{Child, Options, PartName};
@@ -54,22 +55,25 @@ use systems::on_disk::{Redb, Sqlite};
 
 const IN_PLACE: &str = "lovebird-in-place";
 
-/// Number of runtime threads for each process. The load and our three nodes are four processes that share the cores. More threads than
-/// cores would cost additional context switches.
-fn worker_threads() -> usize {
-    (cores() / 4).max(1)
+/// A process of Lovebird gets the runtime of `#[tokio::main]`, as in the README. The load and the probe should take as little of the
+/// shared cores as they can, and more threads would cost them context switches.
+fn runtime_for(child: Option<&Child>) -> std::io::Result<Runtime> {
+    match (child, cores() / 4) {
+        (None | Some(Child::Probe(_)), 0 | 1) => Builder::new_current_thread().enable_all().build(),
+        (None | Some(Child::Probe(_)), threads) => {
+            Builder::new_multi_thread().worker_threads(threads).enable_all().build()
+        }
+        _ => Runtime::new(),
+    }
 }
 
 fn main() -> ExitCode {
     if let Some(code) = systems::tool::run_if_named().or_else(systems::server::run_if_asked) {
         return code;
     }
-    let mut runtime = match worker_threads() {
-        1 => tokio::runtime::Builder::new_current_thread(),
-        _ => tokio::runtime::Builder::new_multi_thread(),
-    };
-    match runtime.worker_threads(worker_threads()).enable_all().build() {
-        Ok(runtime) => runtime.block_on(begin()),
+    let options = Options::read();
+    match runtime_for(options.child.as_ref()) {
+        Ok(runtime) => runtime.block_on(begin(options)),
         Err(error) => {
             eprintln!("the runtime cannot be started: {error}");
             ExitCode::FAILURE
@@ -77,8 +81,7 @@ fn main() -> ExitCode {
     }
 }
 
-async fn begin() -> ExitCode {
-    let options = Options::read();
+async fn begin(options: Options) -> ExitCode {
     let outcome = match options.child {
         Some(Child::Node(node)) => systems::run_node(node).await,
         Some(Child::GroupNode(node)) => systems::run_group_node(node).await,
@@ -152,9 +155,10 @@ impl Run<'_> {
                 table.row([subject.facts().name, subject.facts().acknowledges.to_owned()]);
             }
             for part in wanted {
-                // One table suffices to show what `apply_in_place` changes.
-                let takes_part =
-                    |subject: &&dyn Subject| part == PartName::Writes || !subject.facts().is(IN_PLACE);
+                // Two tables suffice to show what `apply_in_place` changes.
+                let takes_part = |subject: &&dyn Subject| {
+                    matches!(part, PartName::Writes | PartName::Reads) || !subject.facts().is(IN_PLACE)
+                };
                 self.part(part, &subjects.iter().map(AsRef::as_ref).filter(takes_part).collect::<Vec<_>>())
                     .await;
             }
@@ -202,6 +206,7 @@ impl Run<'_> {
             PartName::Groups => parts::groups::writes::measure(dir, scale).boxed_local(),
             PartName::ManyGroups => parts::groups::many(dir, scale).boxed_local(),
             PartName::Ledger => parts::ledger::measure(dir, scale).boxed_local(),
+            PartName::Wide => parts::wide::measure(dir, scale).boxed_local(),
             PartName::Loads => parts::loads::measure(dir, scale).boxed_local(),
             PartName::Failures => parts::failures::measure(dir, scale).boxed_local(),
             PartName::Snapshots => parts::snapshots::measure(dir, scale).boxed_local(),

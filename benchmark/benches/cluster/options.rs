@@ -60,6 +60,8 @@ pub(crate) enum PartName {
     ManyGroups,
     /// Transfers between accounts, beside PostgreSQL.
     Ledger,
+    /// The cost of a unit of work through each interface, with a small and a hundredfold input, in 1 and 32 shards. Needs `kcat`.
+    Wide,
     /// Loads a topic into PostgreSQL, beside a hand-written sink. Needs four times the largest `--store-mb` of free disk space.
     Loads,
     /// Writes beside a caller whose commands panic.

@@ -65,6 +65,8 @@ pub(crate) struct Scale {
     pub(crate) warm_up: Duration,
     /// Duration of each measurement in a round.
     pub(crate) slice: Duration,
+    /// The numbers of shards in the part `wide`, and the factor between its two inputs.
+    pub(crate) wide: ([u32; 2], u64),
     pub(crate) on_disk: DiskScale,
     pub(crate) archive: ArchiveScale,
     pub(crate) log_server: LogServerScale,
@@ -168,6 +170,7 @@ impl Scale {
             first_warm_up: Duration::from_secs(15),
             warm_up: Duration::from_millis(200),
             slice: Duration::from_secs(1),
+            wide: ([1, 32], 100),
             archive: ArchiveScale {
                 every: None,
                 warm_up: Duration::from_secs(1),
@@ -236,6 +239,7 @@ impl Scale {
             first_warm_up: Duration::from_millis(20),
             warm_up: Duration::from_millis(20),
             slice: Duration::from_millis(50),
+            wide: ([1, 2], 2),
             archive: ArchiveScale {
                 every: Some(Duration::from_millis(100)),
                 warm_up: Duration::from_millis(20),

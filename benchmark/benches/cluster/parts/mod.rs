@@ -27,6 +27,7 @@ pub(crate) mod round;
 pub(crate) mod snapshots;
 pub(crate) mod tls;
 pub(crate) mod trace;
+pub(crate) mod wide;
 pub(crate) mod writes;
 
 use lovebird_benchmark::{Goal, Table};

@@ -15,6 +15,7 @@ pub(crate) mod rows;
 pub(crate) mod server;
 pub(crate) mod tool;
 pub(crate) mod topic;
+pub(crate) mod wide;
 
 // The other measured systems, and the code that starts their processes.
 #[cfg(feature = "peers")]

@@ -1,5 +1,6 @@
 //! Runs a primary of PostgreSQL. If it has standbys, a commit waits until one of them has synced it.
 
+use std::env;
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::process::CommandExt;
@@ -71,7 +72,8 @@ impl Drop for PostgresServers {
 
 /// Runs PostgreSQL's programs in one directory.
 struct Programs {
-    version: u32,
+    /// The folder above `bin`.
+    installation: String,
     dir: PathBuf,
     /// The programs refuse to run as root. For root, these are the user id and the group id of the account `postgres`.
     account: Option<(u32, u32)>,
@@ -79,10 +81,7 @@ struct Programs {
 
 impl Programs {
     fn find(dir: &Path) -> Outcome<Option<Programs>> {
-        let folders = fs::read_dir(VERSIONS).into_iter().flatten().flatten();
-        let servers = folders.filter(|folder| folder.path().join("bin/initdb").is_file());
-        let Some(version) = servers.filter_map(|folder| folder.file_name().to_str()?.parse().ok()).max()
-        else {
+        let Some(installation) = env::var("LOVEBIRD_POSTGRES").ok().or_else(newest_of_debian) else {
             eprintln!("PostgreSQL is not installed, and is left out");
             return Ok(None);
         };
@@ -104,11 +103,11 @@ impl Programs {
             }
             account = Some((user, group));
         }
-        Ok(Some(Programs { version, dir: dir.to_owned(), account }))
+        Ok(Some(Programs { installation, dir: dir.to_owned(), account }))
     }
 
     fn path(&self, program: &str) -> String {
-        format!("{VERSIONS}/{}/bin/{program}", self.version)
+        format!("{}/bin/{program}", self.installation)
     }
 
     /// The environment is empty, because its variables could name another server, or change a setting.
@@ -130,10 +129,12 @@ impl Programs {
         let mut guard = self.command("/bin/sh");
         guard.args(["-c", GUARD, &self.path("pg_ctl")]);
         let guard = Process::start("the guard", guard, &self.dir.join("guard.log"))?;
+        // For example, "postgres (PostgreSQL) 18.6".
+        let version = output(self.command(&self.path("postgres")).arg("--version"))?;
         let postgres = PostgresServers {
             dir: self.dir.clone(),
             primary: format!("host=127.0.0.1 port={} user=postgres", ports[0]),
-            name: format!("PostgreSQL {}", self.version),
+            name: format!("PostgreSQL {}", version.split_whitespace().nth(2).unwrap_or_default()),
             guard,
         };
 
@@ -163,6 +164,13 @@ impl Programs {
         }
         Ok(postgres)
     }
+}
+
+fn newest_of_debian() -> Option<String> {
+    let folders = fs::read_dir(VERSIONS).ok()?.flatten();
+    let servers = folders.filter(|folder| folder.path().join("bin/initdb").is_file());
+    let version: u32 = servers.filter_map(|folder| folder.file_name().to_str()?.parse().ok()).max()?;
+    Some(format!("{VERSIONS}/{version}"))
 }
 
 fn output(command: &mut Command) -> Outcome<String> {

@@ -25,6 +25,7 @@ use super::counted::{COUNTED, Counted};
 use super::groups::WAIT_MAX;
 use super::ledger::Accounts;
 use super::topic::Note;
+use super::wide::lockers::{LOCKERS, Lockers};
 use crate::process::{Process, free_ports};
 use crate::system::{Client, Facts, Freshness, Outcome, System, Target};
 
@@ -100,13 +101,14 @@ pub(crate) fn run_if_asked() -> Option<ExitCode> {
             .query_path("/db/query")
             .probe_path("/readyz")
             .main(),
-        ACCOUNTS => Server::new(|| OnDisk::new(Accounts)).name(ACCOUNTS).recommended().main(),
+        ACCOUNTS => Server::new(|| OnDisk::new(Accounts)).name(ACCOUNTS).main(),
         NOTES => Server::new(lovebird::services::NoService::default)
             .name(NOTES)
             .topic::<Note>(NOTES, 1, Retention::forever())
             .main(),
         LOG_SERVER => log_server::server::main(),
         COUNTED => Server::new(Counted::default).name(COUNTED).groups(COUNTED, 0).main(),
+        LOCKERS => Server::new(Lockers::default).name(LOCKERS).groups(LOCKERS, 1).main(),
         UNAUDITED => Server::new(Texts::default).name(NAME).node(|builder| builder.audit(Audit::Off)).main(),
         _ => Server::new(Texts::default).name(NAME).main(),
     })
@@ -145,7 +147,7 @@ impl Servers {
         let mut nodes = Vec::new();
         for (id, (grpc, http)) in (1..).zip(grpc_addresses.iter().zip(&http_addresses)) {
             let mut command = launch(&env::current_exe()?);
-            command.env(VARIABLE, service).env("TOKIO_WORKER_THREADS", crate::worker_threads().to_string());
+            command.env(VARIABLE, service);
             command.args([
                 "node",
                 "--until-stdin-ends",
