@@ -44,7 +44,7 @@ class Mirrors(Items):
     def test_a_renamed_key_column_that_the_program_does_not_know(self):
         self.follow()
         self.sql("ALTER TABLE items RENAME id TO number; DELETE FROM items WHERE number = 1")
-        self.error("of the table public.items does not fit")
+        self.error("the column id of the table public.items is now called number")
         self.change("ALTER TABLE items RENAME number TO id")
 
     def test_a_column_that_takes_the_name_of_another(self):
@@ -58,6 +58,14 @@ class Mirrors(Items):
     def test_a_column_that_is_renamed_and_renamed_back(self):
         self.follow()
         self.change(f"ALTER TABLE items RENAME body TO z; {WRITE}; ALTER TABLE items RENAME z TO body")
+
+    def test_an_optional_field_keeps_its_values_while_its_column_has_another_name(self):
+        self.follow()
+        before = self.stored("items")
+        self.sql(f"ALTER TABLE items RENAME body TO note; {WRITE}")
+        self.error('#[serde(alias = "note")]')
+        self.assertEqual(self.stored("items"), before)
+        self.change("ALTER TABLE items RENAME note TO body")
 
     def test_values_that_change_with_the_schema(self):
         self.follow()

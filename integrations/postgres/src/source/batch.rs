@@ -21,10 +21,8 @@ pub(super) trait Item: Sized {
     /// Whether the target's rows are the decoded ones, so that an update may keep their fields.
     const KEEPS_FIELDS: bool = false;
 
-    /// Whether this column becomes such a field.
-    fn keeps(_column: &str) -> bool {
-        false
-    }
+    /// Whether this column becomes a field of the decoded row.
+    fn keeps(column: &str) -> bool;
 
     /// Whether the decoded row is sure not to depend on the values of this column.
     fn skips(column: &str) -> bool;

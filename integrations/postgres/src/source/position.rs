@@ -53,13 +53,13 @@ pub struct TablePosition {
     /// Releases that lack this field refuse partitioned tables, so they never store such a position without it.
     #[serde(default, skip_serializing_if = "Partitions::is_empty")]
     pub(super) partitions: Partitions,
-    /// Only a mirror has this description of [the columns that it reads](super::columns).
+    /// Describes [the columns that the program reads](super::columns).
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) columns: String,
     /// The sum of the versions of the enum labels in those columns. It shows a label that was renamed and renamed back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) label_versions: Option<u32>,
-    /// Only a mirror and the source of a partitioned table look for [rewrites](super::rewrites).
+    /// Shows [rewrites](super::rewrites).
     #[serde(default, skip_serializing_if = "Files::is_empty")]
     pub(super) files: Files,
 }

@@ -7,7 +7,7 @@
 //! | leaf | witness | why |
 //! |---|---|---|
 //! | a partition | the OID of its TOAST table | `ALTER TABLE` replaces that table, and the other three keep it |
-//! | an ordinary table | the versions of the columns that a mirror reads | it cannot become unlogged while it is published |
+//! | an ordinary table | the versions of the columns that the program reads | it cannot become unlogged while it is published |
 //!
 //! A witness that changes alone means nothing, as after `SET DEFAULT`, or after `pg_upgrade`, which keeps the files.
 //!
@@ -74,7 +74,7 @@ impl Files {
             Some(known) => *known,
             // The first file of a table has the number of its OID.
             None if table.is_partitioned => File { number: leaf.oid, witness: NO_WITNESS },
-            // This mirror has taken over the position of another kind of source.
+            // Release 0.2.4 notes no file for a `rows` source.
             None => return false,
         };
         if known.number == leaf.file {
@@ -95,9 +95,6 @@ pub(super) fn reconcile<T: Item>(
     position: &TablePosition,
     has_resumed: bool,
 ) -> Result<Option<TablePosition>, Lost> {
-    if !table.is_partitioned && !T::KEEPS_FIELDS {
-        return Ok(None);
-    }
     if !position.is_before_copy()
         && let Some(leaf) = table.leaves.iter().find(|leaf| position.files.shows_rewrite::<T>(table, leaf))
     {

@@ -81,6 +81,10 @@ impl<R> fmt::Debug for TableRows<R> {
 }
 
 impl<R: DeserializeOwned> Item for RowChange<R> {
+    fn keeps(column: &str) -> bool {
+        !decode::ignores::<R>(column)
+    }
+
     fn skips(column: &str) -> bool {
         decode::skips::<R>(column)
     }
