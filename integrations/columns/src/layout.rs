@@ -93,6 +93,12 @@ impl Layout {
         self.key.is_some()
     }
 
+    /// The properties of a JSON Schema that a person has written.
+    pub(crate) fn properties(&self) -> impl Iterator<Item = &str> {
+        let fields = if let Shape::Struct(fields) = &self.value { Some(fields) } else { None };
+        fields.filter(|_| self.is_json).into_iter().flat_map(|fields| &fields.known).map(String::as_str)
+    }
+
     pub(crate) fn kind_of(&self, column: &str) -> Option<Kind> {
         self.columns.iter().find(|(name, _)| name == column).map(|(_, kind)| *kind)
     }

@@ -49,6 +49,11 @@ pub enum Misfit {
          both. To keep that column under another name, and give the field a new one, run `{remedy}`"
     )]
     OtherType { field: String, type_name: String, remedy: String },
+    #[error(
+        "the schema has the new property {field:?}, but its column would be null in the rows that already have a value for it. To \
+         write all rows again, run `{reset}`. To leave those values in _extra, run `{remedy}`"
+    )]
+    Gaps { field: String, reset: String, remedy: String },
     #[error("the record has no value for the field {field:?}, whose column requires one: run `{remedy}`")]
     Required { field: String, remedy: String },
     #[error(

@@ -51,7 +51,7 @@ pub(crate) enum Last {
 
 impl Proof {
     /// Begins the keys of the notes. The name of a source follows.
-    pub const PREFIX: &'static str = "last row of ";
+    const PREFIX: &'static str = "last row of ";
 
     /// The key of a source's note.
     pub fn key(feed: &str, shard: u32) -> String {
@@ -90,7 +90,7 @@ impl Proof {
     }
 
     /// The proof for a source with this cursor and this stored note.
-    pub fn at(cursor: Cursor, noted: Option<&str>) -> Proof {
+    pub(crate) fn at(cursor: Cursor, noted: Option<&str>) -> Proof {
         let position = cursor.position();
         let guess = Last::Index(position.index());
         let Some(proof) = noted.and_then(Proof::parse) else {

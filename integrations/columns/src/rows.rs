@@ -10,7 +10,7 @@ use time::macros::format_description;
 use crate::kind::{Fit, Kind};
 use crate::layout::Parts;
 use crate::limit::Limit;
-use crate::names::{EXACT, FEED, INDEX, ITEM, KEY, ROW, SHARD, TIME, VALUE};
+use crate::names::{EXACT, FEED, INDEX, ITEM, KEY, ROW, SHARD, TIME, VALUE, quoted};
 use crate::proof::Last;
 use crate::value::Value;
 use crate::{Cell, Column, Dialect, Item, Misfit, Proof, Record, Table};
@@ -201,6 +201,18 @@ impl<'a> Builder<'a> {
             Fit::Refused(Value::Text(text)) if kind.is_some() && kind == Kind::of_time(&text) => {
                 self.exact.push((name.to_owned(), Value::Text(text)));
                 Ok(Cell::Null)
+            }
+            // A source has no zone for a `timestamp`, and JSON Schema has no format for that. So each value would be null.
+            Fit::Refused(Value::Text(text))
+                if self.table.layout.is_json
+                    && kind == Some(Kind::Timestamp)
+                    && Kind::of_time(&text) == Some(Kind::LocalTimestamp) =>
+            {
+                let (table, quoted) = (self.table.name(), quoted(&column.name));
+                let remedy = format!(
+                    "ALTER TABLE {table} ALTER {quoted} TYPE timestamp USING {quoted} AT TIME ZONE 'UTC'"
+                );
+                Err(Misfit::Type { field: name.to_owned(), type_name: column.type_name.clone(), remedy })
             }
             // The column is the one that the schema asks for, so no other would be better.
             Fit::Refused(value) if self.table.layout.is_json && kind == self.table.layout.kind_of(name) => {

@@ -59,11 +59,6 @@ impl Table {
         self.layout.is_json && self.is_mirror()
     }
 
-    /// Whether a table with these columns can have had rows of a load.
-    pub fn is_set_up(existing: &[Column]) -> bool {
-        existing.iter().any(|column| column.name == FEED)
-    }
-
     /// The start of a reset that brings all rows back.
     pub(crate) fn refill_from(&self) -> &'static str {
         if self.is_mirror() { "state" } else { "first" }
@@ -120,6 +115,27 @@ impl Table {
             }
         }
         Ok(statements)
+    }
+
+    /// For each property of a JSON Schema that has no column yet: a query of PostgreSQL for a row that has this field, `$1`, among its
+    /// other JSON.
+    pub fn searches_for_new_fields(&self, existing: &[Column]) -> Vec<(&str, String)> {
+        let exists = |name: &str| existing.iter().any(|column| column.name == name);
+        let holders = [names::EXTRA, names::VALUE].into_iter().filter(|name| exists(name));
+        let has_field: Vec<_> = holders.map(|name| format!("{name}::jsonb -> $1::text <> 'null'")).collect();
+        let select = format!("SELECT FROM {} WHERE {} LIMIT 1", self.name, has_field.join(" OR "));
+        let is_new = |field: &&str| !has_field.is_empty() && !exists(&names::of_field((*field).to_owned()));
+        self.layout.properties().filter(is_new).map(|field| (field, select.clone())).collect()
+    }
+
+    /// The error if such a query has found a row.
+    pub fn column_with_gaps(&self, field: &str, feed: &str) -> Misfit {
+        let column = names::of_field(field.to_owned());
+        Misfit::Gaps {
+            field: field.to_owned(),
+            reset: format!("lovebird feeds reset {feed} --from {} --even-healthy", self.refill_from()),
+            remedy: self.add_column(&column, self.layout.kind_of(&column).unwrap_or(Kind::Json), false),
+        }
     }
 
     fn create_or_adopt(&self, taken: &[String], feed_default: &str) -> Option<String> {

@@ -12,6 +12,7 @@ mod connect;
 mod connection_string;
 mod failures;
 mod hosts;
+mod pool;
 mod settings;
 mod cursors;
 mod sink;

@@ -3,12 +3,12 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, maybe_done};
+use futures_util::future::maybe_done;
 use lovebird_core::ports::secret::Secret;
 use lovebird_feeds::{Batch, Cursor, ItemId, Sink, SinkError, SourceId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -16,11 +16,9 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Error, Statement};
 
-use crate::connect::Primary;
 use crate::cursors::{Cursors, Step};
 use crate::failures::{of_items, of_server};
-
-const CONNECTIONS_MAX: usize = 4;
+use crate::pool::{self, Pool};
 
 /// A connection whose call was dropped counts for at most this time. Its server may be gone.
 const ABANDONED_MAX: Duration = Duration::from_secs(60);
@@ -72,14 +70,13 @@ impl Writes {
     }
 }
 
-type Connect = dyn Fn() -> BoxFuture<'static, Result<Client, SinkError>> + Send + Sync;
 type Apply<T> = dyn Fn(&mut Writes, ItemId, T) + Send + Sync;
 type Clear = dyn Fn(&mut Writes, u32) + Send + Sync;
 
 /// The sink. It connects at the first use, and again after each error.
 ///
 /// The cursors are in the table `lovebird_cursors`, which the sink creates if it is missing. A batch is one transaction, whose statements
-/// are sent without waiting for each other. A sink uses up to four connections.
+/// are sent without waiting for each other. A sink uses up to four connections, and two while it is idle.
 /// It keeps nothing in a connection between two transactions, so it works behind a pool such as PgBouncer.
 ///
 /// | error | counts as |
@@ -89,19 +86,18 @@ type Clear = dyn Fn(&mut Writes, u32) + Send + Sync;
 /// | invalid data, a violated constraint or check option (classes 22, 23 and 44) | [`bad_record`](lovebird_feeds::SinkFailure::bad_record) |
 /// | any other, such as a missing table | nothing certain: the feed names the failing record, and keeps trying |
 pub struct Postgres<T> {
-    connect: Box<Connect>,
+    pub(crate) pool: Arc<Pool>,
     schema: String,
     clear: Option<Box<Clear>>,
     apply: Box<Apply<T>>,
     pub(crate) cursors: Cursors,
-    idle: Mutex<Vec<Connection>>,
     turns: Arc<Semaphore>,
 }
 
 pub(crate) struct Connection {
     pub(crate) client: Arc<Client>,
-    /// Set while a call uses the connection.
-    turn: Option<OwnedSemaphorePermit>,
+    /// The sink's turn and the pool's, while a call uses the connection.
+    turn: Option<[OwnedSemaphorePermit; 2]>,
 }
 
 /// After a timeout, the server may still work for the call. The turn lasts until it is done, or each retry would add a connection.
@@ -126,14 +122,7 @@ impl<T> Postgres<T> {
         config: impl Into<Secret>,
         apply: impl Fn(&mut Writes, ItemId, T) + Send + Sync + 'static,
     ) -> Self {
-        let config: Secret = config.into();
-        let primary = Arc::new(tokio::sync::Mutex::new(Primary::default()));
-        let connect = move || {
-            let config = config.clone();
-            let primary = primary.clone();
-            async move { primary.lock().await.connect(&config).await }
-        };
-        Postgres::with_connections(connect, apply)
+        Postgres::with_pool(Pool::of(config.into()), apply)
     }
 
     /// Like [`Postgres::new`], but `connect` opens each connection, for example with a fresh token. It must spawn the connection's task.
@@ -141,14 +130,20 @@ impl<T> Postgres<T> {
         connect: impl Fn() -> F + Send + Sync + 'static,
         apply: impl Fn(&mut Writes, ItemId, T) + Send + Sync + 'static,
     ) -> Self {
+        Postgres::with_pool(Pool::new(connect), apply)
+    }
+
+    pub(crate) fn with_pool(
+        pool: Arc<Pool>,
+        apply: impl Fn(&mut Writes, ItemId, T) + Send + Sync + 'static,
+    ) -> Self {
         Postgres {
-            connect: Box::new(move || connect().boxed()),
+            pool,
             schema: String::new(),
             clear: None,
             apply: Box::new(apply),
             cursors: Cursors::default(),
-            idle: Mutex::default(),
-            turns: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            turns: Arc::new(Semaphore::new(pool::CONNECTIONS_MAX / 2)),
         }
     }
 
@@ -180,13 +175,12 @@ impl<T> Postgres<T> {
 
     /// Only a call that succeeds gives its connection back. Otherwise the connection is closed, which ends its transaction.
     pub(crate) async fn take(&self) -> Result<Connection, SinkError> {
-        let turn = Some(self.turns.clone().acquire_owned().await?);
-        let idle = std::iter::from_fn(|| self.idle().pop()).find(|idle| !idle.client.is_closed());
-        if let Some(mut connection) = idle {
-            connection.turn = turn;
-            return Ok(connection);
+        let own_turn = self.turns.clone().acquire_owned().await?;
+        let turn = Some([own_turn, self.pool.turns.clone().acquire_owned().await?]);
+        if let Some(client) = self.pool.take_idle() {
+            return Ok(Connection { client, turn });
         }
-        let connection = Connection { client: Arc::new((self.connect)().await?), turn };
+        let connection = Connection { client: Arc::new((self.pool.connect)().await?), turn };
         connection.create_tables(&self.schema).await?;
         Ok(connection)
     }
@@ -199,11 +193,7 @@ impl<T> Postgres<T> {
 
     pub(crate) fn give_back(&self, mut connection: Connection) {
         let _turn = connection.turn.take();
-        self.idle().push(connection);
-    }
-
-    fn idle(&self) -> std::sync::MutexGuard<'_, Vec<Connection>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pool.give_back(connection.client.clone());
     }
 }
 
@@ -335,9 +325,11 @@ impl<T: Send + 'static> Sink<T> for Postgres<T> {
 
     /// The empty batch notes the owner of a cursor that has none.
     async fn verify(&self, batch: Batch<T>) -> Result<(), SinkError> {
+        let check = self.pool.checks.acquire().await?;
         let connection = self.take().await.map_err(of_server)?;
         let is_owner_due = self.cursors.is_owner_due(&connection.client, &Step::of(&batch)).await?;
         self.give_back(connection);
+        drop(check);
         if is_owner_due { self.deliver(batch).await } else { Ok(()) }
     }
 }

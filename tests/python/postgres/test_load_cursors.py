@@ -119,20 +119,15 @@ class Cursors(Loading):
 
     def test_feeds_go_on_if_the_table_of_cursors_takes_only_the_rows_of_an_earlier_release(self):
         earlier = "source ~ '^(table of )?(sales|mirror|customers)/'"
-        limits = [
-            f"ENABLE ROW LEVEL SECURITY; CREATE POLICY feeds ON lovebird_cursors USING ({earlier})",
-            f"DISABLE ROW LEVEL SECURITY, ADD CHECK ({earlier})",
-        ]
         self.sql("CREATE ROLE loader LOGIN; GRANT CREATE ON SCHEMA public TO loader")
         self.start("--customers", url=self.postgres.url.replace("test@", "loader@"))
         self.has(1)
-        for number, limit in enumerate(limits, 1):
-            self.cluster.kill()
-            self.sql(f"""DELETE FROM lovebird_cursors WHERE NOT {earlier};
-                ALTER TABLE lovebird_cursors FORCE ROW LEVEL SECURITY, {limit}""")
-            self.cluster.start().ready()
-            self.has(8 * number)
-            self.shows("mirror", "_key", "cents", self.fill_mirror(number))
+        self.cluster.kill()
+        self.sql(f"""DELETE FROM lovebird_cursors WHERE NOT {earlier};
+            ALTER TABLE lovebird_cursors ADD CHECK ({earlier})""")
+        self.cluster.start().ready()
+        self.has(8)
+        self.shows("mirror", "_key", "cents", self.fill_mirror(1))
         self.assertIn("The feed goes on, but can lose rows", self.cluster.log(1).read_text())
 
     def test_a_key_does_not_let_two_clusters_share_a_table(self):

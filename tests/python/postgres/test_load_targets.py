@@ -230,19 +230,12 @@ class Hazards(Loading):
         super().setUp()
         self.sql("CREATE FOREIGN DATA WRAPPER nowhere; CREATE SERVER far FOREIGN DATA WRAPPER nowhere")
 
-    def warns(self, words):
-        def has_warned():
-            lines = self.cluster.log(1).read_text().splitlines()
-            return any("goes on, but can lose rows" in line and words in line for line in lines)
-
-        self.cluster.until(f"the node warns of {words}", has_warned)
-
     def test_a_new_load_refuses_each_hazard_until_its_remedy_has_run(self):
         for number, (statements, words, remedy) in enumerate(HAZARDS):
             role = f"role{number}"
             with self.subTest(words), self.start_as(role, statements):
                 self.sell(0)
-                self.assertIn("the load does not begin", self.error(words, "sales"))
+                self.assertIn("the load waits", self.error(words, "sales"))
                 self.assertEqual(
                     self.sql(f"SELECT * FROM {role}.lovebird_cursors WHERE source ^@ 'sales'"), ""
                 )
@@ -274,24 +267,32 @@ class Hazards(Loading):
         self.sell_and_see(4, table="loader.sales")
         self.assertNotIn("lose rows", self.cluster.log(1).read_text())
 
-    def test_a_running_load_warns_and_goes_on(self):
+    def test_a_running_load_waits_at_each_hazard_and_then_loses_no_delete(self):
         self.start_as("loader")
-        # The other shard has no rows yet.
-        self.sell_and_see(1, table="loader.sales")
-        self.shows("loader.mirror", "_key", "cents", self.fill_mirror(1))
-        self.sql(f"""SET search_path = loader; {SKIP};
-            ALTER TABLE sales SET UNLOGGED; ALTER TABLE lovebird_cursors SET UNLOGGED;
-            {SECURE.format("sales")}; CREATE POLICY some_rows ON sales USING (cents >= 0);
-            CREATE TRIGGER soft BEFORE DELETE ON mirror FOR EACH ROW EXECUTE FUNCTION skip()""")
-        self.delete("a")
-        for words in ["sales is an unlogged", "cursors is an unlogged", "row security", "disable it: soft"]:
-            self.warns(words)
-        self.sell_and_see(8, table="loader.sales")
-        self.sql("CREATE RULE kept AS ON DELETE TO loader.mirror DO INSTEAD NOTHING")
-        self.warns("the rule kept")
-        self.shows("loader.mirror", "_key", "cents", self.fill_mirror(2))
+        expected = self.fill_mirror(1)
+        self.sql(f"SET search_path = loader; {SKIP}")
+        policies = [f"CREATE POLICY {it}s ON mirror FOR {it} USING (true)" for it in ("select", "update")]
+        hazards = [
+            (f"{SECURE.format('mirror')}; CREATE POLICY blind ON mirror USING (false)", "row security", None),
+            ("; ".join(["DROP POLICY lovebird_load ON mirror", *policies]), "row security", None),
+            ("CREATE RULE kept AS ON DELETE TO mirror DO INSTEAD NOTHING", "the rule kept", None),
+            (
+                "CREATE TRIGGER soft BEFORE DELETE ON mirror FOR EACH ROW EXECUTE FUNCTION skip()",
+                "disable it: soft",
+                "DROP TRIGGER soft ON mirror",
+            ),
+            ("ALTER TABLE mirror SET UNLOGGED", "mirror is an unlogged", None),
+        ]
+        for statements, words, remedy in hazards:
+            self.shows("loader.mirror", "_key", "cents", expected)
+            self.cluster.feed("mirror", lambda row: row["state"] == "running")
+            self.sql(f"SET search_path = loader; {statements}")
+            self.delete(expected.popitem()[0])
+            self.error(words, "mirror")
+            self.sql(f"SET search_path = loader; {remedy or self.advice(words, 'mirror')}")
+        self.shows("loader.mirror", "_key", "cents", expected)
 
-    def test_a_running_load_fills_its_table_again_after_a_crash_has_emptied_its_cursors(self):
+    def test_a_load_fills_its_table_again_after_a_crash_has_emptied_its_cursors(self):
         self.start()
         self.sell_and_see(4)
         self.shows("mirror", "_key", "cents", self.fill_mirror(1))
@@ -299,16 +300,7 @@ class Hazards(Loading):
         self.sql("ALTER TABLE sales SET UNLOGGED; ALTER TABLE lovebird_cursors SET UNLOGGED")
         self.postgres.stop()
         self.postgres.start()
+        for table in ("lovebird_cursors", "sales"):
+            self.sql(self.advice(f"{table} is an unlogged"))
         self.sell_and_see(8)
         self.shows("mirror", "_key", "cents", self.fill_mirror(2))
-        self.warns("cursors is an unlogged")
-
-    def test_a_load_that_an_earlier_release_has_begun_is_running(self):
-        self.start()
-        self.sell_and_see(1)
-        self.cluster.kill()
-        self.sql("""DELETE FROM lovebird_cursors WHERE source ^@ 'last row of' OR source ^@ 'owner of';
-            ALTER TABLE sales SET UNLOGGED; DELETE FROM sales""")
-        self.cluster.start().ready()
-        self.sell_and_see(8, first=1)
-        self.warns("sales is an unlogged")

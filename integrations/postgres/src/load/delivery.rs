@@ -1,6 +1,5 @@
 //! The sink of a load: it extends the table, checks that the table can be trusted, and writes a batch.
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -43,11 +42,6 @@ const WRITE_PROOF: &str = "INSERT INTO lovebird_cursors (source, cursor)
 const READ_PROOF: &str = "SELECT cursor, cursor NOT LIKE '% by ' || xmin::text, to_regclass($2)::oid::text
     FROM lovebird_cursors WHERE source = $1";
 
-/// Each cursor that begins with `$1` and is not `$2`, and the note whose key has the prefix `$3`, or null.
-const OTHER_PROOFS: &str = "SELECT other.cursor, note.cursor FROM lovebird_cursors other
-    LEFT JOIN lovebird_cursors note ON note.source = $3 || other.source
-    WHERE starts_with(other.source, $1) AND other.source <> $2";
-
 /// Finds feeds that are also named `$2` and write the same table, but under another `cursor_key`. `$1` is the prefix of this feed's own
 /// cursors. The table is recognized by its identity `$3` or its OID `$4`. Returns the prefix of their cursors: `FEED/` or `KEY:FEED/`.
 const NAMESAKES: &str =
@@ -59,15 +53,8 @@ const NAMESAKES: &str =
 pub(super) struct LoadSink {
     sink: Arc<Postgres<()>>,
     table: Table,
-    warnings: Arc<Mutex<Warnings>>,
-}
-
-#[derive(Default)]
-struct Warnings {
-    /// When the catalog last had nothing to refuse.
-    checked: Option<Instant>,
-    /// A process warns of each hazard once.
-    given: BTreeSet<String>,
+    /// When the catalog last had no hazard.
+    checked: Arc<Mutex<Option<Instant>>>,
 }
 
 /// The table as the catalog has it now. A missing one has no id and no columns.
@@ -117,6 +104,7 @@ impl Sink<Item> for LoadSink {
             proof.set_last_index(row.get(0));
         }
         let rows = self.table.rows(&target.columns, &batch, &proof, items)?;
+        let has_deletes = !rows.deleted.is_empty() || batch.is_beginning;
         let new_proof = proof.note_after(&target.id, &batch, &rows);
         let Statements { writes, counts } = Statements::new(&self.table, &target.columns, &batch, rows);
 
@@ -143,8 +131,12 @@ impl Sink<Item> for LoadSink {
         let written =
             connection.write(writes, &*batch.progress()).await.map_err(|error| self.explain(error))?;
         if counts.iter().zip(written).any(|(expected, count)| expected.is_some_and(|it| it != count)) {
-            let hazard = hazards::of_ignored_rows(client, &self.table).await?;
-            self.refuse_or_warn(client, &batch.source, &proof, vec![hazard]).await?;
+            self.check_hazards(client).await?;
+            return Err(refusal(&hazards::of_ignored_rows(client, &self.table).await?));
+        }
+        // No count shows that a new policy has hidden a row from its delete.
+        if has_deletes {
+            self.check_hazards(client).await?;
         }
 
         // Reads the columns again, because only the writes lock out an `ALTER TABLE`. An earlier one may have made a column round values.
@@ -159,6 +151,7 @@ impl Sink<Item> for LoadSink {
 
     /// If the stored owner or proof is out of date, this delivers the empty batch, which makes the usual checks and renews both.
     async fn verify(&self, batch: Batch<Item>) -> Result<(), SinkError> {
+        let check = self.sink.pool.checks.acquire().await?;
         let connection = self.sink.take().await.map_err(of_server)?;
         let client = &*connection.client;
         let step = Step::of(&batch);
@@ -166,9 +159,10 @@ impl Sink<Item> for LoadSink {
         let (is_owner_due, noted) = try_join(is_owner_due, self.noted(client, &batch.source)).await?;
         let proof = Proof::before(&batch, noted.text.as_deref());
         if self.are_hazards_due() {
-            self.check_hazards(client, &batch.source, &proof).await?;
+            self.check_hazards(client).await?;
         }
         self.sink.give_back(connection);
+        drop(check);
         let is_proven = !noted.is_restored && noted.table_id.is_some_and(|id| proof.is_up_to_date(&id));
         let is_proof_due = !is_proven && self.sink.cursors.takes_notes();
         if is_owner_due || is_proof_due { self.deliver(batch).await } else { Ok(()) }
@@ -178,7 +172,7 @@ impl Sink<Item> for LoadSink {
 impl LoadSink {
     pub(super) fn new(mut sink: Postgres<()>, table: Table) -> LoadSink {
         sink.cursors.table = Some(table.name().to_owned());
-        LoadSink { sink: Arc::new(sink), table, warnings: Arc::default() }
+        LoadSink { sink: Arc::new(sink), table, checked: Arc::default() }
     }
 
     /// A sink for the same table, which shares the connections of this one.
@@ -186,7 +180,7 @@ impl LoadSink {
         LoadSink {
             sink: self.sink.clone(),
             table: self.table.with_layout(layout),
-            warnings: self.warnings.clone(),
+            checked: self.checked.clone(),
         }
     }
 
@@ -220,7 +214,7 @@ impl LoadSink {
     ) -> Result<Target, SinkError> {
         let client = &*connection.client;
         if proof.is_empty() || self.are_hazards_due() {
-            self.check_hazards(client, &batch.source, proof).await?;
+            self.check_hazards(client).await?;
         }
         let feed = self.sink.cursors.feed(&batch.source);
         let is_start = batch.is_beginning || batch.follows_gap;
@@ -228,12 +222,31 @@ impl LoadSink {
         if statements.is_empty() {
             return Ok(target);
         }
+        // A reset writes the stored rows again.
+        if !(is_start && batch.after.is_some()) {
+            self.refuse_column_with_gaps(client, &target, &batch.source).await?;
+        }
         self.migrate(connection, &statements).await?;
         // A table that was just created is checked again, because the database schema that it is in decides whether it is temporary.
         if target.columns.is_empty() {
-            self.check_hazards(client, &batch.source, proof).await?;
+            self.check_hazards(client).await?;
         }
         self.target(client).await
+    }
+
+    /// Fails if a new column would be null in rows that have a value for its field.
+    async fn refuse_column_with_gaps(
+        &self,
+        client: &Client,
+        target: &Target,
+        source: &SourceId,
+    ) -> Result<(), SinkError> {
+        for (field, select) in self.table.searches_for_new_fields(&target.columns) {
+            if !query(client, &select, &[field]).await?.is_empty() {
+                return Err(of_server(self.table.column_with_gaps(field, source.feed())));
+            }
+        }
+        Ok(())
     }
 
     /// Adds what the table lacks. This is a transaction of its own, so that the exclusive lock is short, and so that a new column already
@@ -298,66 +311,18 @@ impl LoadSink {
         )))
     }
 
-    fn warnings(&self) -> MutexGuard<'_, Warnings> {
-        self.warnings.lock().unwrap_or_else(PoisonError::into_inner)
+    fn checked(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.checked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn are_hazards_due(&self) -> bool {
-        self.warnings().checked.is_none_or(|checked| checked.until(Instant::now()) >= HAZARDS_INTERVAL)
+        self.checked().is_none_or(|checked| checked.until(Instant::now()) >= HAZARDS_INTERVAL)
     }
 
-    async fn check_hazards(
-        &self,
-        client: &Client,
-        source: &SourceId,
-        proof: &Proof,
-    ) -> Result<(), SinkError> {
-        let hazards = hazards::in_catalog(client, &self.table).await?;
-        self.refuse_or_warn(client, source, proof, hazards).await?;
-        self.warnings().checked = Some(Instant::now());
-        Ok(())
-    }
-
-    /// Fails on a hazard if the load is new, and otherwise warns. A load is new until one of its shards has written a row. After that, its
-    /// users rely on it to go on.
-    async fn refuse_or_warn(
-        &self,
-        client: &Client,
-        source: &SourceId,
-        proof: &Proof,
-        hazards: Vec<String>,
-    ) -> Result<(), SinkError> {
-        let Some(first) = hazards.first() else { return Ok(()) };
-        if proof.is_empty()
-            && !self.has_other_shard_written(client, source).await?
-            && !self.may_have_forgotten(client).await?
-        {
-            return Err(of_server(format!("the load does not begin, because it could lose rows: {first}")));
-        }
-        for hazard in hazards {
-            if self.warnings().given.insert(hazard.clone()) {
-                tracing::warn!("the load {} goes on, but can lose rows: {hazard}", source.feed());
-            }
-        }
-        Ok(())
-    }
-
-    /// Whether another shard of the feed may have written a row. A cursor without a note is from an earlier release, and counts as such.
-    async fn has_other_shard_written(&self, client: &Client, source: &SourceId) -> Result<bool, SinkError> {
-        let feed = format!("{}/", self.sink.cursors.feed(source));
-        let rows =
-            query(client, OTHER_PROOFS, &[&feed, &self.sink.cursors.row(source), Proof::PREFIX]).await?;
-        Ok(rows.iter().any(|row| {
-            let cursor = row.get::<_, &str>(0).parse();
-            cursor.is_ok_and(|cursor| !Proof::at(cursor, row.get(1)).is_empty())
-        }))
-    }
-
-    /// Whether the load may have run before and lost its cursors. A crash empties an unlogged `lovebird_cursors`, and all that then remains
-    /// of a running load is the columns of its table.
-    async fn may_have_forgotten(&self, client: &Client) -> Result<bool, SinkError> {
-        Ok(hazards::are_cursors_unlogged(client, &self.table).await?
-            && Table::is_set_up(&self.target(client).await?.columns))
+    async fn check_hazards(&self, client: &Client) -> Result<(), SinkError> {
+        let hazard = hazards::first_in_catalog(client, &self.table).await?;
+        *self.checked() = hazard.is_none().then(Instant::now);
+        hazard.map_or(Ok(()), |hazard| Err(refusal(&hazard)))
     }
 
     /// Adds a remedy to an error of the writes.
@@ -381,6 +346,10 @@ impl LoadSink {
         }
         error
     }
+}
+
+fn refusal(hazard: &str) -> SinkError {
+    of_server(format!("the load waits, because it could lose rows: {hazard}"))
 }
 
 /// As many whole statements as an error can show. Once they have run, the next error shows the next ones.

@@ -129,13 +129,9 @@ impl Relation {
     }
 }
 
-/// The hazards that PostgreSQL's catalog shows, each as a sentence with a remedy.
-pub(super) async fn in_catalog(client: &Client, table: &Table) -> Result<Vec<String>, SinkError> {
-    Ok(Relation::all(client, table).await?.iter().flat_map(Relation::hazards).collect())
-}
-
-pub(super) async fn are_cursors_unlogged(client: &Client, table: &Table) -> Result<bool, SinkError> {
-    Ok(Relation::all(client, table).await?.iter().any(|it| it.has_cursors && it.persistence == "u"))
+/// The first hazard that PostgreSQL's catalog shows, as a sentence with a remedy.
+pub(super) async fn first_in_catalog(client: &Client, table: &Table) -> Result<Option<String>, SinkError> {
+    Ok(Relation::all(client, table).await?.iter().flat_map(Relation::hazards).next())
 }
 
 /// A sentence for a statement that has succeeded, but has left rows out.

@@ -13,6 +13,7 @@ use lovebird_feeds::{Feed, Service, SinkError, Source};
 use tokio_postgres::Client;
 
 use crate::Postgres;
+use crate::pool::Pool;
 use delivery::LoadSink;
 
 /// Loads a topic, a table or a service's events into a table of PostgreSQL, exactly once.
@@ -34,8 +35,14 @@ pub struct Load {
 
 impl Load {
     /// `config` is that of [`Postgres::new`]. `table` is plain text, so capitals, quotes and dots are part of the name.
+    ///
+    /// All loads of a process with the same `config` share up to eight connections, and keep two while they are idle.
     pub fn new(config: impl Into<Secret>, table: impl Into<String>) -> Load {
-        Load { sink: Postgres::new(config, |_, _, ()| {}), schema: None, table: table.into() }
+        Load {
+            sink: Postgres::with_pool(Pool::shared(config.into()), |_, _, ()| {}),
+            schema: None,
+            table: table.into(),
+        }
     }
 
     /// Like [`Load::new`], but `connect` opens each connection, as in [`Postgres::with_connections`].
