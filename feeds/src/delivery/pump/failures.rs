@@ -186,6 +186,12 @@ impl Pump {
             format!("`lovebird feeds reset {} --group {} --from now`", feed.shown_name(), self.task.group);
         if feed.view.is_some() {
             format!("the view is lost: {reason}; let it begin with a state")
+        } else if feed.definition.copies_state(self.lane.start) {
+            format!(
+                "the feed is lost: {reason}; `lovebird feeds reset {} --group {} --from state` copies the present state again",
+                feed.shown_name(),
+                self.task.group
+            )
         } else {
             feed.outlet.describe_loss(reason, &reset)
         }

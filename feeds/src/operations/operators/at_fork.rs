@@ -45,6 +45,11 @@ pub(super) async fn reset(
         if lane.position().map_or(lane.start == Start::State, |position| Scan::of(position).is_some()) {
             return Ok(Err(format!("{feed}/{group} has not finished its first copy: begin it with a state")));
         }
+        if entry.definition.copies_state(lane.start) {
+            return Ok(Err(format!(
+                "{feed}/{group} keeps a copy of a state, which would keep the changes that the restore has undone: begin it with a state"
+            )));
+        }
         let checkpoint = lane.position().unwrap_or(Position::new(0, 0, 0));
         let log = ForkedLog::of(source.client(*group)?).await?;
         let mut end = match log.fork(checkpoint).await? {
