@@ -9,7 +9,7 @@ use lovebird_core::ports::transport::Read;
 use tokio::time::{sleep, timeout};
 
 use super::election;
-use crate::broker::Broker;
+use crate::broker::{Broker, Partition};
 use crate::commits;
 use crate::offsets::Offsets;
 
@@ -27,13 +27,20 @@ const SERIES_MAX: usize = 2000;
 /// A consumer group and a topic.
 type Series = (String, String);
 
+/// A consumer can still get the records after the log index `expired`, up to `end`.
+#[derive(Clone, Copy, Default)]
+struct Span {
+    expired: u64,
+    end: u64,
+}
+
 pub(crate) async fn publish(broker: &Broker) {
     let mut published = BTreeSet::<Series>::new();
-    let mut ends = BTreeMap::new();
+    let mut spans = BTreeMap::new();
     loop {
         sleep(INTERVAL).await;
         // While the offsets cannot be read, the old figures are closer to the truth than zeros.
-        let Some(lags) = measure(broker, &mut ends).await else { continue };
+        let Some(lags) = measure(broker, &mut spans).await else { continue };
         for series in lags.keys() {
             if published.len() < SERIES_MAX {
                 published.insert(series.clone());
@@ -58,7 +65,7 @@ pub(crate) async fn publish(broker: &Broker) {
     }
 }
 
-async fn measure(broker: &Broker, ends: &mut BTreeMap<GroupId, u64>) -> Option<BTreeMap<Series, u64>> {
+async fn measure(broker: &Broker, spans: &mut BTreeMap<GroupId, Span>) -> Option<BTreeMap<Series, u64>> {
     let mut lags = BTreeMap::new();
     broker.groups(Offsets::NAME).ok()?;
     let offsets = commits::offsets(broker).await.ok()??;
@@ -79,13 +86,25 @@ async fn measure(broker: &Broker, ends: &mut BTreeMap<GroupId, u64>) -> Option<B
                 continue;
             }
             if asked.insert(partition.group)
-                && let Ok(Ok(log)) = timeout(LOOK_UP_TIMEOUT, partition.backlog(0, false)).await
+                && let Ok(Some(span)) = timeout(LOOK_UP_TIMEOUT, span_of(&partition)).await
             {
-                ends.insert(partition.group, log.end.index());
+                spans.insert(partition.group, span);
             }
-            let end = ends.get(&partition.group).copied().unwrap_or(0);
-            *lags.entry((id.clone(), name)).or_default() += end.saturating_sub(committed.after.index());
+            let Span { expired, end } = spans.get(&partition.group).copied().unwrap_or_default();
+            *lags.entry((id.clone(), name)).or_default() +=
+                end.saturating_sub(committed.after.index().max(expired));
         }
     }
     Some(lags)
+}
+
+async fn span_of(partition: &Partition) -> Option<Span> {
+    let end = partition.backlog(0, false).await.ok()?.end.index();
+    // A table's rows stand in for the records that its log no longer has.
+    let first = if partition.topic.is_compacted {
+        1
+    } else {
+        partition.first_index_in(&partition.status().await.ok()?)
+    };
+    Some(Span { expired: first - 1, end })
 }
