@@ -120,10 +120,12 @@ async fn a_leader_whose_disk_fails_stops_and_loses_no_acknowledged_command() {
     assert_eq!(client.propose(1).await.unwrap().reply, 1);
     let leader = nodes.iter().position(|node| node.status().leader == Some(node.status().id)).unwrap();
     let client = nodes[leader].client().with_timeout(Duration::from_secs(60));
+    // Without one follower, this command needs the leader's sync. So the next sync is that of the next command.
+    let slow = gates[(leader + 1) % 3].close();
     assert_eq!(client.propose(0).await.unwrap().reply, 1);
     // Holds back the followers' syncs until the leader has failed. Otherwise the two followers could commit the command without the leader.
     // Then an acknowledgement would be correct, and the test would prove nothing.
-    let closed = [1, 2].map(|step| gates[(leader + step) % 3].close());
+    let closed = [slow, gates[(leader + 2) % 3].close()];
     disks[leader].fail_within(Path::new("log"), Fault::Sync, 1, io::ErrorKind::StorageFull);
     let failed = client.propose(2).await;
     assert!(

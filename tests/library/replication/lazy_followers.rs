@@ -29,15 +29,16 @@ async fn write(cluster: &Cluster<Sum>, writer: &Client<Sum>, count: usize) -> [u
 async fn only_a_follower_with_a_subscriber_applies_each_write_by_itself() {
     let cluster = Cluster::start_with(3, steady(), Sum::for_node).await;
     cluster.make_leader(1).await;
-    let mut subscription = cluster.node(2).client().subscribe(1);
+    // Node 2 answers first. So it does not become the spare follower, which applies each of its few appends.
+    let mut subscription = cluster.node(3).client().subscribe(1);
     tokio::spawn(async move { while subscription.next().await.is_ok() {} });
     sleep(QUIET).await;
 
-    let [subscribed, lazy] = write(&cluster, &cluster.node(1).client(), 50).await;
+    let [lazy, subscribed] = write(&cluster, &cluster.node(1).client(), 50).await;
     assert_eq!(subscribed, 50);
     assert!((5..=15).contains(&lazy), "{lazy} states");
     sleep(Duration::from_millis(5)).await;
-    assert_eq!(cluster.node(3).status().applied, 50);
+    assert_eq!(cluster.node(2).status().applied, 50);
 }
 
 #[tokio::test(start_paused = true)]

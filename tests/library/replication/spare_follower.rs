@@ -90,3 +90,26 @@ async fn a_read_on_the_spare_follower_waits_for_no_rest() {
         assert!(begun.elapsed() <= 5 * MS, "{:?}", begun.elapsed());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_five_voters_need_never_rests() {
+    for dead in [&[][..], &[5], &[4, 5]] {
+        let mut cluster = Cluster::new(5, Sum::for_node).with_config(steady());
+        cluster.network = faulty_network(|message| match (message.kind, message.to) {
+            ("append", "node-2") => Some(Fault::Delay(2 * MS)),
+            ("append", "node-3") => Some(Fault::Delay(8 * MS)),
+            ("append", _) => Some(Fault::Delay(20 * MS)),
+            _ => None,
+        });
+        let mut cluster = cluster.started().await;
+        cluster.make_leader(1).await;
+        for id in dead {
+            cluster.kill(*id).await;
+        }
+        let client = cluster.node(1).client();
+        write(&client, 1).await;
+        sleep(3000 * MS).await;
+        let times = write(&client, 300).await;
+        assert!(times.iter().all(|time| *time <= 10 * MS), "without {dead:?}: {times:?}");
+    }
+}

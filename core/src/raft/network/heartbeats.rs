@@ -13,7 +13,7 @@ use super::Connection;
 use super::appends::AppendStream;
 use crate::ports::runtime::lock;
 use crate::ports::transport::request_stream::outgoing;
-use crate::raft::types::Types;
+use crate::raft::types::{Types, from_raft_vote};
 
 /// A stream on which no heartbeat is in flight.
 pub(super) type IdleStream = (mpsc::UnboundedSender<AppendEntriesRequest<Types>>, AppendStream);
@@ -28,13 +28,21 @@ impl Connection {
         request: AppendEntriesRequest<Types>,
         interval: Duration,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
-        if self.vouching.is_allowed() && self.peers.seems_up(self.target) && !self.follower.is_suspect() {
+        if self.may_vouch(from_raft_vote(&request.vote).term) {
             crate::sometimes!("a waking leader vouches for a member that sends pulses");
             return Ok(Ok(request.prev_log_id));
         }
         let ttl = interval.max(self.election / 4);
         let reply = self.link.patience.timeout(ttl, self.exchange(request)).await;
         reply.unwrap_or_else(|_| Err(self.timeout(RPCTypes::AppendEntries, ttl)))
+    }
+
+    /// A member needs a real answer in this term, because the status would otherwise take its silence from openraft.
+    fn may_vouch(&self, term: u64) -> bool {
+        self.vouching.is_allowed()
+            && self.peers.seems_up(self.target)
+            && !self.follower.is_suspect()
+            && self.follower.silence(term).is_some()
     }
 
     /// Sends one request, and waits for its reply. A failure closes the stream. So does dropping the future.

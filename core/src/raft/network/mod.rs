@@ -151,7 +151,7 @@ impl RaftNetworkFactory<Types> for Network {
             follower: self.followers.get(target),
             succession: self.succession.clone(),
             vouching: self.followers.vouching.clone(),
-            runner: Arc::new(Runner::new(self.race.clone(), target, self.config.heartbeat)),
+            runner: Runner::join(&self.race, target, self.config.heartbeat),
             link: self.peers.pace.link(target.node),
             is_for_heartbeats: false,
             is_unopened: false,

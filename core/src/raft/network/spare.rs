@@ -1,9 +1,10 @@
 //! Sends fewer and larger appends to a follower that no quorum needs.
 //!
 //! An append costs a follower a message, a sync and a reply, whatever its size. But an entry commits as soon as the fastest majority has
-//! it. So one slower follower of a group becomes its *spare*, and its stream rests after each append while new entries collect.
+//! it. So the slowest follower of a group becomes its *spare*, and its stream rests after each append while new entries collect.
 //!
-//! 1. A follower that has acknowledged several entries in a row after another one takes the seat of the spare, if that is free.
+//! 1. A follower that has acknowledged several entries in a row after all the others takes the seat of the spare, if that is free.
+//!    While a member is down, nobody does.
 //! 2. After each rest, the stream checks that the others have committed something without it. If not, the spare was needed: it gets
 //!    its entries at once, and nobody rests for a while. So a follower that stalls delays the writes of one rest.
 //! 3. The seat falls free after a while, and the followers race again. So it follows the speed of their disks and links.
@@ -12,7 +13,8 @@
 //!
 //! All this only decides when an append leaves. Consensus counts the same acknowledgements.
 
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -35,8 +37,8 @@ const TENURE: Duration = Duration::from_secs(1);
 /// What the streams of one leader share.
 #[derive(Debug, Default)]
 pub(super) struct Race {
-    /// The highest raft index that any follower has acknowledged.
-    acknowledged: u64,
+    /// A runner lasts as long as openraft has a connection to its follower.
+    runners: Vec<Weak<Runner>>,
     /// The seat, and the time at which it falls free.
     seat: Option<(Seat, Instant)>,
 }
@@ -51,6 +53,12 @@ impl Race {
     fn seat(&self) -> Option<Seat> {
         self.seat.filter(|(_, end)| Instant::now() < *end).map(|(seat, _)| seat)
     }
+
+    /// Whether `id` has rivals, and all of them have acknowledged this entry.
+    fn is_last(&self, id: RaftId, raft_index: u64) -> bool {
+        let rivals = self.runners.iter().filter_map(Weak::upgrade).filter(|runner| runner.id != id);
+        rivals.map(|rival| rival.acknowledged.load(Ordering::Relaxed)).min() >= Some(raft_index)
+    }
 }
 
 /// One follower's part in the race.
@@ -59,21 +67,36 @@ pub(super) struct Runner {
     race: Arc<Mutex<Race>>,
     id: RaftId,
     rest_max: Duration,
+    /// The raft index of its latest acknowledgement.
+    acknowledged: AtomicU64,
     /// The number of races that this follower has lost in a row, and its shortest round trip in them.
     losses: Mutex<Option<(u32, Duration)>>,
 }
 
 impl Runner {
-    pub(super) fn new(race: Arc<Mutex<Race>>, id: RaftId, heartbeat: Duration) -> Runner {
-        Runner { race, id, rest_max: heartbeat / 2, losses: Mutex::default() }
+    /// All connections to a follower get the same runner.
+    pub(super) fn join(race: &Arc<Mutex<Race>>, id: RaftId, heartbeat: Duration) -> Arc<Runner> {
+        let runners = &mut lock(race).runners;
+        runners.retain(|runner| runner.strong_count() > 0);
+        if let Some(known) = runners.iter().filter_map(Weak::upgrade).find(|runner| runner.id == id) {
+            return known;
+        }
+        let runner = Arc::new(Runner {
+            race: race.clone(),
+            id,
+            rest_max: heartbeat / 2,
+            acknowledged: AtomicU64::new(0),
+            losses: Mutex::default(),
+        });
+        runners.push(Arc::downgrade(&runner));
+        runner
     }
 
     /// Called when this follower has acknowledged entries up to `raft_index`, which left at the time `sent`.
     pub(super) fn finish(&self, raft_index: u64, sent: Instant) {
         let (mut race, mut losses) = (lock(&self.race), lock(&self.losses));
-        let has_won = raft_index > race.acknowledged;
-        race.acknowledged = race.acknowledged.max(raft_index);
-        if has_won || race.seat().is_some() {
+        self.acknowledged.store(raft_index, Ordering::Relaxed);
+        if race.seat().is_some() || !race.is_last(self.id, raft_index) {
             return *losses = None;
         }
         let now = Instant::now();
