@@ -51,7 +51,8 @@ pub enum Misfit {
     OtherType { field: String, type_name: String, remedy: String },
     #[error(
         "the schema has the new property {field:?}, but its column would be null in the rows that already have a value for it. To \
-         write all rows again, run `{reset}`. To leave those values in _extra, run `{remedy}`"
+         write those again that the topic or table still has, run `{reset}`. To leave the values in _extra, or to move them with \
+         your own UPDATE, run `{remedy}`"
     )]
     Gaps { field: String, reset: String, remedy: String },
     #[error("the record has no value for the field {field:?}, whose column requires one: run `{remedy}`")]

@@ -214,6 +214,15 @@ impl<'a> Builder<'a> {
                 );
                 Err(Misfit::Type { field: name.to_owned(), type_name: column.type_name.clone(), remedy })
             }
+            // That advice was followed. Another one for each time with a zone would only lead back.
+            Fit::Refused(value)
+                if self.table.layout.is_json
+                    && kind == Some(Kind::LocalTimestamp)
+                    && self.table.layout.kind_of(name) == Some(Kind::Timestamp) =>
+            {
+                self.exact.push((name.to_owned(), value));
+                Ok(Cell::Null)
+            }
             // The column is the one that the schema asks for, so no other would be better.
             Fit::Refused(value) if self.table.layout.is_json && kind == self.table.layout.kind_of(name) => {
                 let cell = kind.and_then(|kind| kind.fit_respelled(&value));

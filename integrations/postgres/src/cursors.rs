@@ -34,7 +34,7 @@ pub(crate) async fn query(client: &Client, statement: &str, texts: &[&str]) -> R
     try_query(client, statement, texts).await.map_err(of_server)
 }
 
-async fn try_query(client: &Client, statement: &str, texts: &[&str]) -> Result<Vec<Row>, Error> {
+pub(crate) async fn try_query(client: &Client, statement: &str, texts: &[&str]) -> Result<Vec<Row>, Error> {
     let params: Vec<_> = texts.iter().map(|text| (text as &(dyn ToSql + Sync), Type::TEXT)).collect();
     client.query_typed(statement, &params).await
 }

@@ -1,14 +1,15 @@
 //! The connections of sinks. The loads of a process share a pool if they have the same connection string.
 
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use lovebird_core::ports::runtime::Instant;
+use lovebird_core::ports::runtime::{Instant, timeout};
 use lovebird_core::ports::secret::Secret;
 use lovebird_feeds::SinkError;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_postgres::Client;
 
 use crate::connect::Primary;
@@ -22,14 +23,44 @@ const CHECKS_AT_ONCE: usize = 2;
 /// A connection is closed after this time without a use.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
+/// If no turn has passed on for this time, the holders probably wait for locks.
+const STANDSTILL: Duration = Duration::from_secs(1);
+
 static SHARED: Mutex<Vec<(Secret, Weak<Pool>)>> = Mutex::new(Vec::new());
 
 pub(crate) struct Pool {
     pub(crate) connect: Box<dyn Fn() -> BoxFuture<'static, Result<Client, SinkError>> + Send + Sync>,
     /// Each with the time of its last use. The latest is last and is taken first, so that the others can expire.
     idle: Mutex<Vec<(Arc<Client>, Instant)>>,
-    pub(crate) turns: Arc<Semaphore>,
-    pub(crate) checks: Semaphore,
+    pub(crate) turns: Turns,
+    pub(crate) checks: Turns,
+}
+
+/// Limits a number of calls, but only while they move on. So no load waits long for the locked table of another one.
+pub(crate) struct Turns {
+    free: Arc<Semaphore>,
+    last_taken: Mutex<Instant>,
+}
+
+impl Turns {
+    fn new(count: usize) -> Turns {
+        Turns { free: Arc::new(Semaphore::new(count)), last_taken: Mutex::new(Instant::now()) }
+    }
+
+    /// Returns `None` after a standstill. The caller then goes on without a turn.
+    pub(crate) async fn take(&self) -> Option<OwnedSemaphorePermit> {
+        let mut waiting = pin!(self.free.clone().acquire_owned());
+        let patience = || Instant::now().until(*lock(&self.last_taken) + STANDSTILL);
+        loop {
+            if let Ok(turn) = timeout(patience(), &mut waiting).await {
+                *lock(&self.last_taken) = Instant::now();
+                return turn.ok();
+            }
+            if patience().is_zero() {
+                return None;
+            }
+        }
+    }
 }
 
 impl Pool {
@@ -39,8 +70,8 @@ impl Pool {
         Arc::new(Pool {
             connect: Box::new(move || connect().boxed()),
             idle: Mutex::default(),
-            turns: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
-            checks: Semaphore::new(CHECKS_AT_ONCE),
+            turns: Turns::new(CONNECTIONS_MAX),
+            checks: Turns::new(CHECKS_AT_ONCE),
         })
     }
 

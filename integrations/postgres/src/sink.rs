@@ -97,7 +97,7 @@ pub struct Postgres<T> {
 pub(crate) struct Connection {
     pub(crate) client: Arc<Client>,
     /// The sink's turn and the pool's, while a call uses the connection.
-    turn: Option<[OwnedSemaphorePermit; 2]>,
+    turn: Option<(OwnedSemaphorePermit, Option<OwnedSemaphorePermit>)>,
 }
 
 /// After a timeout, the server may still work for the call. The turn lasts until it is done, or each retry would add a connection.
@@ -176,7 +176,7 @@ impl<T> Postgres<T> {
     /// Only a call that succeeds gives its connection back. Otherwise the connection is closed, which ends its transaction.
     pub(crate) async fn take(&self) -> Result<Connection, SinkError> {
         let own_turn = self.turns.clone().acquire_owned().await?;
-        let turn = Some([own_turn, self.pool.turns.clone().acquire_owned().await?]);
+        let turn = Some((own_turn, self.pool.turns.take().await));
         if let Some(client) = self.pool.take_idle() {
             return Ok(Connection { client, turn });
         }
@@ -325,7 +325,7 @@ impl<T: Send + 'static> Sink<T> for Postgres<T> {
 
     /// The empty batch notes the owner of a cursor that has none.
     async fn verify(&self, batch: Batch<T>) -> Result<(), SinkError> {
-        let check = self.pool.checks.acquire().await?;
+        let check = self.pool.checks.take().await;
         let connection = self.take().await.map_err(of_server)?;
         let is_owner_due = self.cursors.is_owner_due(&connection.client, &Step::of(&batch)).await?;
         self.give_back(connection);

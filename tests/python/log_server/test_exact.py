@@ -4,6 +4,7 @@ import base64
 import re
 
 from confluent_kafka import Consumer, TopicPartition
+from harness.processes import Process
 from harness.waiting import eventually
 
 from .cluster import LogServers, Receiver, lines
@@ -50,6 +51,8 @@ class Exact(Base):
         self.start().create("/tables/items", schema=schema(at={"type": "string", "format": "date-time"}))
         self.follow_advice("items", "failing")
         self.soon("SELECT at, _exact FROM items", "2027-01-02 03:04:05.678|")
+        self.shop.sql("INSERT INTO items VALUES (2, 'infinity')")
+        self.soon("SELECT at, _exact FROM items WHERE _key = '2'", '|{"at": "infinity"}')
 
     def test_after_a_restore_the_load_of_a_table_drops_the_undone_changes(self):
         cluster = self.start(load("prices"))
@@ -57,6 +60,10 @@ class Exact(Base):
         prices = "SELECT _key, _value FROM prices ORDER BY 1"
         cluster.append("/tables/prices", lines([("tea", 3), ("milk", 2)]))
         self.soon(prices, "milk|2\ntea|3")
+        # The start of a reset must not hide that the load is the copy of a state.
+        cluster.tool("feeds", "reset", "prices", "--from=first", "--even-healthy")
+        cluster.append("/tables/prices", lines([("tea", 4)]))
+        self.soon(prices, "milk|2\ntea|4")
         cluster.pipeline("prices", "running", lag=0)
         backup = cluster.back_up()
         cluster.append("/tables/prices", lines([("tea", 0), ("milk", None), ("junk", 1)]))
@@ -66,7 +73,7 @@ class Exact(Base):
         with self.assertRaisesRegex(Exception, "begin it with a state"):
             cluster.tool_once("feeds", "reset", "prices", "--from=fork")
         self.follow_advice("prices", "lost")
-        self.soon(prices, "milk|2\ntea|3")
+        self.soon(prices, "milk|2\ntea|4")
 
     def test_thirty_idle_loads_keep_two_connections_on_each_node(self):
         names = [f"t{number}" for number in range(30)]
@@ -78,6 +85,25 @@ class Exact(Base):
             self.soon(f"SELECT count(*) FROM {name}", "100")
         others = "SELECT count(*) - 1 FROM pg_stat_activity WHERE backend_type = 'client backend'"
         eventually(lambda: self.assertLessEqual(int(self.reports.sql(others)), 6))
+
+    def test_locked_tables_do_not_stop_another_load_of_their_pool(self):
+        cluster = self.start("".join(map(load, "abc")))
+
+        def append(name):
+            cluster.append(f"/topics/{name}", lines((key, key) for key in range(100)))
+
+        for name in "abc":
+            cluster.create(f"/topics/{name}", shards=4)
+            append(name)
+            self.soon(f"SELECT count(*) FROM {name}", "100")
+        lock = "BEGIN; LOCK a, b; SELECT pg_sleep(600)"
+        self.enterContext(Process(self.reports.programs / "psql", self.reports.url, "-c", lock))
+        self.soon("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'", "1")
+        append("a")
+        append("b")
+        self.soon("SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'", "8")
+        append("c")
+        self.soon("SELECT count(*) FROM c", "200")
 
     def test_a_webhook_sends_the_password_of_its_url_decoded(self):
         receiver = self.enterContext(Receiver())

@@ -186,7 +186,8 @@ impl Pump {
             format!("`lovebird feeds reset {} --group {} --from now`", feed.shown_name(), self.task.group);
         if feed.view.is_some() {
             format!("the view is lost: {reason}; let it begin with a state")
-        } else if feed.definition.copies_state(self.lane.start) {
+        } else if feed.definition.kind == crate::Kind::ExactlyOnce && feed.start == crate::Start::State {
+            // The sink holds a copy of the state, and only a new copy can undo a record there.
             format!(
                 "the feed is lost: {reason}; `lovebird feeds reset {} --group {} --from state` copies the present state again",
                 feed.shown_name(),

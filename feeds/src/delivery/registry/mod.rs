@@ -91,11 +91,6 @@ impl Definition {
         [&self.source].into_iter().chain(target).map(String::as_str)
     }
 
-    /// Whether the sink of a lane with this start holds a copy of the source's state. Only a new copy can undo a record there.
-    pub(crate) fn copies_state(&self, start: Start) -> bool {
-        self.kind == Kind::ExactlyOnce && start == Start::State
-    }
-
     pub(crate) fn reads(&self, number: u32) -> bool {
         self.only_group.is_none_or(|only| only == number)
     }
@@ -153,7 +148,7 @@ impl Answer {
 pub(crate) struct Entry {
     pub(crate) definition: Definition,
     pub(crate) hold_bytes: u64,
-    can_read_state: bool,
+    pub(crate) can_read_state: bool,
     pub(crate) mode: Mode,
     /// The stamp of the last order. The pumps start again when it changes.
     pub(crate) revision: u64,

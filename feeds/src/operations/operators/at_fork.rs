@@ -45,7 +45,7 @@ pub(super) async fn reset(
         if lane.position().map_or(lane.start == Start::State, |position| Scan::of(position).is_some()) {
             return Ok(Err(format!("{feed}/{group} has not finished its first copy: begin it with a state")));
         }
-        if entry.definition.copies_state(lane.start) {
+        if entry.definition.kind == Kind::ExactlyOnce && entry.can_read_state {
             return Ok(Err(format!(
                 "{feed}/{group} keeps a copy of a state, which would keep the changes that the restore has undone: begin it with a state"
             )));

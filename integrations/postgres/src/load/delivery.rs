@@ -13,7 +13,7 @@ use tokio_postgres::{Client, Error};
 use super::hazards;
 use super::statements::Statements;
 use crate::Postgres;
-use crate::cursors::{Step, query};
+use crate::cursors::{Step, query, try_query};
 use crate::failures::of_server;
 use crate::sink::Connection;
 
@@ -22,6 +22,9 @@ const ADVICE_BYTES_MAX: usize = 700;
 
 /// Limits the wait of an `ALTER TABLE` for its lock, because all new queries of the table wait behind it.
 const BRIEF_LOCK: &str = "SET LOCAL lock_timeout = '500ms'";
+
+/// The search for the values of a new property may read the whole table, and must end before the feed's own timeout.
+const BEGIN_SEARCH: &str = "BEGIN; SET LOCAL statement_timeout = '20s'";
 
 /// The pause after an attempt that has not got its lock.
 const LOCK_PAUSE: Duration = Duration::from_secs(3);
@@ -151,7 +154,7 @@ impl Sink<Item> for LoadSink {
 
     /// If the stored owner or proof is out of date, this delivers the empty batch, which makes the usual checks and renews both.
     async fn verify(&self, batch: Batch<Item>) -> Result<(), SinkError> {
-        let check = self.sink.pool.checks.acquire().await?;
+        let check = self.sink.pool.checks.take().await;
         let connection = self.sink.take().await.map_err(of_server)?;
         let client = &*connection.client;
         let step = Step::of(&batch);
@@ -224,7 +227,7 @@ impl LoadSink {
         }
         // A reset writes the stored rows again.
         if !(is_start && batch.after.is_some()) {
-            self.refuse_column_with_gaps(client, &target, &batch.source).await?;
+            self.refuse_column_with_gaps(client, &target, batch).await?;
         }
         self.migrate(connection, &statements).await?;
         // A table that was just created is checked again, because the database schema that it is in decides whether it is temporary.
@@ -234,17 +237,23 @@ impl LoadSink {
         self.target(client).await
     }
 
-    /// Fails if a new column would be null in rows that have a value for its field.
+    /// Fails if a new column would be null in rows that have a value for its field, or if the table is too large to tell.
     async fn refuse_column_with_gaps(
         &self,
         client: &Client,
         target: &Target,
-        source: &SourceId,
+        batch: &Batch<Item>,
     ) -> Result<(), SinkError> {
         for (field, select) in self.table.searches_for_new_fields(&target.columns) {
-            if !query(client, &select, &[field]).await?.is_empty() {
-                return Err(of_server(self.table.column_with_gaps(field, source.feed())));
+            client.batch_execute(BEGIN_SEARCH).await.map_err(of_server)?;
+            match try_query(client, &select, &[field]).await {
+                Ok(rows) if rows.is_empty() => client.batch_execute("COMMIT").await.map_err(of_server)?,
+                Err(error) if error.code() != Some(&SqlState::QUERY_CANCELED) => {
+                    return Err(of_server(error));
+                }
+                _ => return Err(of_server(self.table.column_with_gaps(field, batch.source.feed()))),
             }
+            batch.progress()();
         }
         Ok(())
     }
