@@ -124,7 +124,8 @@ class Exact(Base):
 
         def has_lag(records):
             series = r"^lovebird_kafka_consumer_lag_records\{.* (\d+)$"
-            self.assertEqual(re.findall(series, cluster.ask("/metrics").body.decode(), re.M), [str(records)])
+            metrics = cluster.ask("/metrics").body.decode()
+            self.assertEqual(re.findall(series, metrics, re.MULTILINE), [str(records)])
 
         eventually(lambda: has_lag(90))
         cluster.create("/topics/clicks", retention={"seconds": 1})

@@ -23,7 +23,9 @@ class Rows(Following):
         self.assertEqual(self.sql(slots), before)
 
     def test_an_optional_field_does_not_become_null_when_its_column_is_renamed(self):
-        self.sql("ALTER TABLE pgbench_accounts ALTER filler SET DEFAULT 'x'; UPDATE pgbench_accounts SET filler = 'x'")
+        self.sql(
+            "ALTER TABLE pgbench_accounts ALTER filler SET DEFAULT 'x'; UPDATE pgbench_accounts SET filler = 'x'"
+        )
         self.follow()
         self.sql("ALTER TABLE pgbench_accounts RENAME filler TO note; UPDATE pgbench_accounts SET bid = 2")
         self.failure("the column filler of the table public.pgbench_accounts is now called note")
