@@ -81,7 +81,7 @@ struct Programs {
 
 impl Programs {
     fn find(dir: &Path) -> Outcome<Option<Programs>> {
-        let Some(installation) = env::var("LOVEBIRD_POSTGRES").ok().or_else(newest_of_debian) else {
+        let Some(installation) = env::var("BENCHMARK_POSTGRES").ok().or_else(newest_of_debian) else {
             eprintln!("PostgreSQL is not installed, and is left out");
             return Ok(None);
         };
